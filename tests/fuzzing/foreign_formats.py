@@ -36,7 +36,6 @@ def check_openssh(data):
     signature = _try_parse(openssh.dearmor, text)
     assert signature is None or openssh.dearmor(openssh.armor(signature)) == signature
     _try_parse(OperatorKey.load, data)
-    _try_parse(lambda signed: openssh.uses_ssh_keygen_defaults(_NAMESPACE, signed), data)
     if _try_parse(lambda signed: openssh.read_signer_public_key(_NAMESPACE, signed), data) == _KEY.public_key:
         try:
             openssh.verify_sshsig(_KEY.public_key, _NAMESPACE, b"a message", data)

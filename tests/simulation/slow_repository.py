@@ -36,9 +36,6 @@ class SlowRepository(KeyReader, KeyWriter):
         await asyncio.sleep(self._latency())
         return found
 
-    async def read_data_format_level(self) -> int:
-        return await self._repository.read_data_format_level()
-
     async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return a page."""
         await asyncio.sleep(self._latency())

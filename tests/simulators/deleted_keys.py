@@ -15,6 +15,8 @@ from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd, ModuleDomain
 
 
 class DirectConnection:
+    greeting = "hello"
+
     def __init__(self, host):
         self.host = host
 
@@ -123,7 +125,8 @@ class OwnedKey:
         self.domain.clock.time += self.domain.state.parameters.retirement_ms
         self.domain.change(DropDomainKey(old, self.domain.collect_offers(old), ()))
 
-    def restart_modules(self, level):
+    def restart_modules(self):
+        """Restart the modules, which no coordinator then tells the format level."""
         for host in self.domain.hosts:
-            host.level = level
+            host.level = None
             host.start()

@@ -13,7 +13,6 @@ from keystead.core.domain_key_rotation.repository import (
     RewrappedKeyWriter,
     RewrapResult,
 )
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.keys.kmip import format_owner_index_entry
 from keystead.core.keys.record import (
     ALIASES_ATTACHMENT,
@@ -85,10 +84,6 @@ class MemoryKeyRepository(
     async def resolve_alias(self, account: AccountId, region: Region, name: AliasName) -> KeyId | None:
         """Return the key that an alias points to."""
         return self._state.aliases.get(((account, region), name))
-
-    async def read_data_format_level(self) -> int:
-        """Return the installation's format level."""
-        return MAX_SUPPORTED_FORMAT_LEVEL
 
     async def list_keys(self, account: AccountId, region: Region, after: KeyId, limit: int) -> list[KeyRecord]:
         """Return a page ordered by id."""

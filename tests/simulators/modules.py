@@ -23,7 +23,11 @@ from keystead.core.domain.change_request import (
 from keystead.core.domain.genesis import GenesisDocument, MemberSignature
 from keystead.core.domain.quorum import OperatorThreshold, QuorumRules
 from keystead.core.domain.state import DomainState, Member, MemberRole, Operator, Permission, derive_operator_id
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
+from keystead.core.format_level import (
+    MAX_SUPPORTED_FORMAT_LEVEL,
+    RANDOM_BYTES_IN_CONNECTION_NONCE,
+    build_nonce_with_format_level,
+)
 from keystead.core.keys.record import KeyRecord, KeyTransaction, apply_key_change
 from keystead.core.ports import Buffer, Channel, Disk
 from keystead.core.protocols.module_session import handshake, messages
@@ -43,6 +47,7 @@ from keystead.core.protocols.module_session.rewrapping import (
     encode_rewrap_request,
 )
 from keystead.core.protocols.module_session.work import (
+    UNCONFIRMED_MATERIAL_ERROR_CODE,
     RequestFrame,
     WorkItem,
     WorkItemResult,
@@ -434,15 +439,20 @@ class FrontEnd:
         self.session = domain.negotiate_session(name, host)
         self.voucher = domain.negotiate_session("voucher", host)
         self.records: dict[KeyId, KeyRecord] = {}
+        self.confirms_new_material = True
+        """Whether to confirm new key material when a module asks, and submit again, as a real front end does."""
         self.peer = self.connect(host)
         derived = bytearray(32)
         derive_authentication_mac_key(self.voucher.key.view, derived)
         self.prover = ClaimsProver(derived)
 
-    def connect(self, host: int, nonce: bytes = b"") -> OperatorPeer:
-        """Attach the session to a module of the domain. The default nonce reports format level 1."""
+    def connect(self, host: int) -> OperatorPeer:
+        """Attach the session to a module of the domain."""
         peer = self.domain.hosts[host].connect_operator()
-        answer = peer.attach(self.session, nonce or self.domain.randomness.generate_bytes(16))
+        nonce = build_nonce_with_format_level(
+            self.domain.randomness.generate_bytes(16)[:RANDOM_BYTES_IN_CONNECTION_NONCE]
+        )
+        answer = peer.attach(self.session, nonce)
         assert isinstance(answer, messages.AttachResponse), answer
         return peer
 
@@ -475,14 +485,23 @@ class FrontEnd:
     def submit(self, *items: WorkItem, voucher: bytes | None = None) -> tuple[WorkItemResult, ...]:
         """Return the outcomes of a frame of these items; changes are applied."""
         made_by = self.voucher.operator_key_token if voucher is None else voucher
-        work = pack_requests_into_frame([(item, made_by) for item in items])
-        answer = self.peer.exchange(self.peer.connection.seal_request(encode_request_frame(work)))
-        assert isinstance(answer, bytes), answer
-        outcomes = decode_response_frame(answer).outcomes
+        outcomes = self._exchange_frame(items, made_by)
+        waiting = [index for index, outcome in enumerate(outcomes) if outcome.code == UNCONFIRMED_MATERIAL_ERROR_CODE]
+        if waiting and self.confirms_new_material:
+            again = [items[index] for index in waiting]
+            self.announce_written_metadata(*{record.head: None for item in again for record in item.keys})
+            retried = dict(zip(waiting, self._exchange_frame(again, made_by), strict=True))
+            outcomes = tuple([retried.get(index, outcome) for index, outcome in enumerate(outcomes)])
         for outcome in outcomes:
             if outcome.change is not None:
                 self.apply(outcome.change)
         return outcomes
+
+    def _exchange_frame(self, items: Iterable[WorkItem], voucher: bytes) -> tuple[WorkItemResult, ...]:
+        work = pack_requests_into_frame([(item, voucher) for item in items])
+        answer = self.peer.exchange(self.peer.connection.seal_request(encode_request_frame(work)))
+        assert isinstance(answer, bytes), answer
+        return decode_response_frame(answer).outcomes
 
     def announce_written_metadata(self, *heads: bytes) -> None:
         """Notify the module of the metadata records that were written."""

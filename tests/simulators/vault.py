@@ -226,9 +226,6 @@ class SimulatedVault:
     def _open_newest_material(self, key: VerifiedKeyRecord) -> bytes:
         return self._open_material(key, key.metadata.newest_version.number)
 
-    def require_format_level(self, level: int) -> None:
-        """Permit every format level."""
-
     def encrypt_metadata(self, written: bytes) -> SealedKeyMetadata:
         """Seal a head."""
         return SealedKeyMetadata(self.domain_key_id, self._seal(SealedContentType.KEY_HEAD, written, b""))

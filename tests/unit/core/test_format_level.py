@@ -5,6 +5,7 @@ import pytest
 from keystead.core.format_level import (
     MAX_SUPPORTED_FORMAT_LEVEL,
     MIN_SUPPORTED_FORMAT_LEVEL,
+    MIN_WRITTEN_FORMAT_LEVEL,
     VERSION_BY_LEVEL,
     PermittedFormatLevel,
     get_first_schema_revision,
@@ -51,12 +52,15 @@ def test_every_level_has_a_version_and_a_first_revision() -> None:
 
 def test_a_module_writes_new_formats_only_after_the_level_is_raised() -> None:
     """And goes on, whatever it is told later."""
-    permitted = PermittedFormatLevel()
+    floor, following = MIN_WRITTEN_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL + 1
+    permitted = PermittedFormatLevel(floor)
+    permitted.require_at_least(floor)
     with pytest.raises(NotReady):
-        permitted.require_at_least(2)
-    permitted.raise_to(1)
+        permitted.require_at_least(following)
+    permitted.raise_to(floor - 1)
+    permitted.require_at_least(floor)
     with pytest.raises(NeedsHigherLevel):
-        permitted.require_at_least(2)
-    permitted.raise_to(2)
-    permitted.raise_to(1)
-    permitted.require_at_least(2)
+        permitted.require_at_least(following)
+    permitted.raise_to(following)
+    permitted.raise_to(floor)
+    permitted.require_at_least(following)

@@ -1,16 +1,11 @@
 """Front ends and modules agree on where a page ends whose records are too large for a frame."""
 
-from unittest.mock import AsyncMock
-
-import pytest
-
 from keystead.core.operations import paging
 from keystead.transport.modules.module_pool import MAX_FRAME_CONTENT_BYTES
-from tests.simulators.regions import NEAR, RegionInMemory, Regions, StoppingRepository
+from tests.simulators.regions import NEAR, RegionInMemory, Regions
 
 
-@pytest.mark.parametrize(("level", "sent_records"), [(7, 5), (8, 3)])
-def test_shortened_pages_contain_every_entry_once(monkeypatch, level, sent_records):
+def test_shortened_pages_contain_every_entry_once(monkeypatch):
     regions = Regions((NEAR,))
     retirer = {"RetiringPrincipal": regions.principal}
     for number in range(5):
@@ -25,12 +20,11 @@ def test_shortened_pages_contain_every_entry_once(monkeypatch, level, sent_recor
         return execute(region, item)
 
     monkeypatch.setattr(RegionInMemory, "_execute", record_item)
-    monkeypatch.setattr(StoppingRepository, "read_data_format_level", AsyncMock(return_value=level))
     monkeypatch.setattr(paging, "MAX_RECORD_BYTES_PER_PAGE", 20_000)
     lists = (("ListKeys", "Keys", {}), ("ListAliases", "Aliases", {}), ("ListRetirableGrants", "Grants", retirer))
     for operation, field, members in lists:
         pages = [regions.call_successfully(NEAR, operation, **members)]
-        assert len(items[-1].keys) == sent_records
+        assert len(items[-1].keys) == 3
         while pages[-1]["Truncated"]:
             pages.append(regions.call_successfully(NEAR, operation, Marker=pages[-1]["NextMarker"], **members))
         assert [len(page[field]) for page in pages] == [2, 2, 1]

@@ -105,12 +105,6 @@ def test_shipping_resumes_after_a_stray_cancellation_and_is_reported(host):
     assert (report.host, report.recipients) == ("original", host.keys.fingerprints)
 
 
-def test_nothing_is_reported_until_the_upgrade_is_finished(host):
-    host.execute("INSERT INTO alembic_version VALUES ('0014')")
-    host.run(host.shipper.publish_report(()))
-    assert not host.execute("SELECT name FROM registers")
-
-
 def ship_at_shutdown(host):
     host.run(host.shipper.upload_next_segment(is_final=True))
 

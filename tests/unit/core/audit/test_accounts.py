@@ -1,6 +1,5 @@
 """Audit trails that have the uses of each account apart."""
 
-import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -18,9 +17,8 @@ from keystead.core.audit.blocks import (
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import TrailReader, can_verify_file_on_its_own, iter_entries
 from keystead.core.audit.writing import AuditTrail
-from keystead.core.format_level import PermittedFormatLevel
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL, PermittedFormatLevel
 from keystead.core.protocols.proof import decode_caller_claims
-from keystead.errors import NeedsHigherLevel
 from keystead.identifiers import key_arn
 from tests.simulators.audit_trails import (
     ACCOUNT,
@@ -40,16 +38,9 @@ OTHER = "444455556666"
 OTHER_ACCOUNT_KEY_ARN = key_arn(REGION, OTHER, "00000000-0000-4000-8000-000000000003")
 
 
-def make_permitted_level(level: int = 3) -> PermittedFormatLevel:
-    """Return what a coordinator has told the module."""
-    found = PermittedFormatLevel()
-    found.raise_to(level)
-    return found
-
-
 def start_audit_trail(log: MemoryLog) -> AuditTrail:
     """Return the trail of a module that has just started."""
-    return AuditTrail(log, SIGNING_KEY, make_permitted_level())
+    return AuditTrail(log, SIGNING_KEY, PermittedFormatLevel(MIN_WRITTEN_FORMAT_LEVEL))
 
 
 def read(log: MemoryLog, first: int = 1) -> tuple[TrailReader, list[int]]:
@@ -126,13 +117,13 @@ def test_long_audit_records_are_split() -> None:
     assert before.uses == len(uses)
 
 
-def test_old_formats_are_written_until_the_upgrade_is_finished() -> None:
-    """The trail goes on in the new form, also while no coordinator has told the level yet."""
-    log, level = MemoryLog(), make_permitted_level(2)
+def test_a_trail_of_one_file_in_format_1_goes_on_in_format_2() -> None:
+    """The chains cover its first records too, and no later writer returns to format 1."""
+    log, level = MemoryLog(), PermittedFormatLevel()
     trail = AuditTrail(log, SIGNING_KEY, level)
     trail.record(make_audit_block(1))
     assert read(log)[0].version == 1
-    level.raise_to(3)
+    level.raise_to(MIN_WRITTEN_FORMAT_LEVEL)
     trail.record(make_audit_block(2))
     AuditTrail(log, SIGNING_KEY).record(make_audit_block(3))
     reader, numbers = read(log)
@@ -141,19 +132,14 @@ def test_old_formats_are_written_until_the_upgrade_is_finished() -> None:
 
 
 def test_an_old_audit_trail_reports_when_per_account_chains_started() -> None:
-    """The module does not read all of it when the upgrade is finished."""
+    """The module does not read all of it when it begins the chains."""
     log = MemoryLog()
     for number in (1, 2):
-        AuditTrail(log, SIGNING_KEY, make_permitted_level(2)).record(make_audit_block(number, time=number))
+        AuditTrail(log, SIGNING_KEY).record(make_audit_block(number, time=number))
     trail = start_audit_trail(log)
     assert (trail.get_account_chain_head(ACCOUNT), trail.per_account_chains_start_time) == (HEAD_OF_EMPTY_HASH_CHAIN, 3)
     trail.record(make_audit_block(3))
     assert (start_audit_trail(log).per_account_chains_start_time, read(log)[0].accounts[ACCOUNT].uses) == (3, 1)
-
-
-def test_account_chain_heads_are_unavailable_until_the_upgrade_is_finished() -> None:
-    with pytest.raises(NeedsHigherLevel):
-        AuditTrail(MemoryLog(), SIGNING_KEY, make_permitted_level(2)).get_account_chain_head(ACCOUNT)
 
 
 def test_a_long_account_list_is_not_repeated_in_every_audit_file() -> None:

@@ -57,9 +57,6 @@ class Site:
     def restart_archiver(self):
         self.archiver = ArchivedTrail(open_archive(str(self.archive)), self, lambda *_, **__: None, compress=False)
 
-    async def is_compression_allowed(self):
-        return False
-
     async def read(self, number):
         return HostDisk(self.local).read(f"{number}.log") or b""
 

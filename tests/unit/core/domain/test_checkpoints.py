@@ -96,8 +96,3 @@ def test_a_bounded_history_cannot_be_made_unbounded_again():
     approved = domain.make_approved_request(changes.ReplaceDomainSettings(DomainSettings()))
     with pytest.raises(errors.StateMismatch, match="cannot be undone"):
         domain.hosts[0].module.membership.build_next_token(approved, domain.clock.now())
-
-
-def test_a_bounded_history_needs_format_level_8():
-    approved = BoundedDomain(1, switches=False).make_approved_request(SWITCH)
-    assert changes.get_required_format_level(changes.APPROVED_REQUEST_CODEC.decode(approved)) == 8

@@ -10,10 +10,8 @@ from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.change_request import (
     AddMember,
     AddOperator,
-    ApprovedRequest,
     DomainChange,
     ReplaceDomainAttributes,
-    get_required_format_level,
 )
 from keystead.core.domain.placement import DomainAttributes, ModuleOrOperatorAttributes
 from keystead.core.domain.quorum import QuorumRules
@@ -148,11 +146,3 @@ def test_malformed_attributes_are_rejected(parties: Parties, text: str) -> None:
     encoded = parties.make_change_request(ReplaceDomainAttributes(DomainAttributes(required_of_modules=(text,))))
     with pytest.raises(FormatError):
         change_request.CODEC.decode(encoded)
-
-
-def test_a_placement_change_requires_format_level_2(parties: Parties) -> None:
-    """So the coordinator refuses such a request until the upgrade is finished."""
-    request = parties.make_change_request(
-        ReplaceDomainAttributes(DomainAttributes(parties=make_placement_attributes(module_1=FRANKFURT_ATTRIBUTES)))
-    )
-    assert get_required_format_level(ApprovedRequest(request, ())) == 2

@@ -14,12 +14,10 @@ from keystead.core.domain.change_request import (
     AddOperator,
     ApprovedRequest,
     DomainChange,
-    RecoverDomain,
     RemoveHost,
     RemoveMember,
     RemoveOperator,
     ReplaceQuorumRules,
-    get_required_format_level,
 )
 from keystead.core.domain.changes import apply_change
 from keystead.core.domain.domain_token import DomainToken, TokenBody
@@ -362,33 +360,6 @@ def test_every_flipped_bit_is_refused(parties: Parties) -> None:
         changed[position] ^= 1 << position % 8
         with pytest.raises(Refusal):
             parties.verify_successor(bytes(changed))
-
-
-def test_adding_a_host_requires_a_newer_format_level(parties: Parties) -> None:
-    """Older versions cannot read the request, and so could verify none of the later tokens."""
-    joining = make_domain_member("module-3")
-    host = AddHost(joining, (LINK.operator,))
-    larger = msgspec.structs.replace(host, other_members=(make_domain_member("module-4"),))
-    changes = (AddDomainKey(), AddOperator(LINK.operator), host, larger, AddMember(joining))
-    assert [
-        get_required_format_level(approve_request(parties.make_change_request(change), *PEOPLE)) for change in changes
-    ] == [
-        1,
-        2,
-        2,
-        3,
-        1,
-    ]
-
-
-def test_domain_keys_in_a_device_require_format_level_2(parties: Parties) -> None:
-    """Older versions refuse the longer sealing key in every kind of request."""
-    joining = make_domain_member("module-3")
-    inside = msgspec.structs.replace(
-        joining, sealing=joining.sealing + bytes(DEVICE_KEY_BYTES), slot=RootSlotKind.PKCS11
-    )
-    for change in (AddMember(inside), RecoverDomain((inside,))):
-        assert get_required_format_level(approve_request(parties.make_change_request(change), *PEOPLE)) == 2
 
 
 def test_a_joining_host_cannot_change_an_existing_operator() -> None:

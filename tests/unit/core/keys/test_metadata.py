@@ -17,7 +17,6 @@ from keystead.core.keys.metadata import (
     decode_metadata,
     encode_metadata,
     get_destruction_date,
-    get_required_format_level,
 )
 from keystead.core.keys.record import PUBLIC_KEY_ATTACHMENT
 from keystead.core.keys.states import is_deleted_or_shredded
@@ -98,10 +97,8 @@ def test_versions_count_from_one_to_the_newest() -> None:
     assert metadata.newest_version.number == 2
 
 
-def test_signers_need_the_newest_format_level() -> None:
-    """Earlier versions would not ask for a signature."""
+def test_signers_survive_a_round_trip() -> None:
     signed = replace(METADATA, format=4, signers=(bytes(32),))
-    assert [get_required_format_level(one) for one in (METADATA, signed)] == [1, 3]
     assert decode_metadata(encode_metadata(signed)) == signed
 
 

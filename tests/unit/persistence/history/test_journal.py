@@ -17,7 +17,6 @@ from keystead.persistence.engines import engine
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.journal_replay import replay_change
-from keystead.persistence.schema import SqlDataFormatLevelRepository
 from tests.unit.persistence.history.journal_cluster import open_cluster
 from tests.unit.persistence.keys.key_changes import (
     KEY,
@@ -244,18 +243,14 @@ def test_a_change_of_one_grant_among_many_is_small_and_can_be_recovered(cluster_
     cluster_runner(script)
 
 
-def test_uses_and_patches_are_recorded_only_once_the_upgrade_is_finished(cluster_runner):
+def test_uses_and_patches_have_their_own_kinds_of_change(cluster_runner):
     async def script(cluster):
-        await cluster.database.write(lambda work: work.execute("INSERT INTO alembic_version VALUES ('0011')"))
         await cluster.create()
         await store_grants(cluster, range(100))
         await store_grants(cluster, range(101))
         await cluster.change(b"used", records_use=True)
-        await SqlDataFormatLevelRepository(cluster.database).increase_data_format_level(5)
-        await store_grants(cluster, range(102))
-        await cluster.change(b"used again", records_use=True)
         tags = [content[1] async for content in cluster.journal.read_changes_after(0)]
-        assert tags == [1, 1, 1, 1, 5, 4]
+        assert tags == [1, 1, 5, 4]
 
     cluster_runner(script)
 
@@ -401,28 +396,16 @@ def test_a_failed_change_is_not_recorded(cluster_runner):
     cluster_runner(script)
 
 
-def test_no_evidence_is_kept_while_an_upgrade_can_be_undone(cluster_runner):
+def test_changes_are_recorded_from_the_revision_that_adds_the_journal(cluster_runner):
     async def script(cluster):
-        await cluster.database.write(lambda work: work.execute("INSERT INTO alembic_version VALUES ('0009')"))
+        current = await cluster.snapshot(("alembic_version",))
+        await cluster.roll_back({"alembic_version": [("0009",)]})
         await cluster.create()
-        await cluster.catch_up()
-        assert await cluster.snapshot(("journal", "journal_pending")) == {"journal": [], "journal_pending": []}
+        await cluster.roll_back(current)
+        await cluster.create(OTHER)
+        assert len(await cluster.database.fetch("SELECT id FROM journal_pending")) == 1
 
     cluster_runner(script)
-
-
-def test_a_front_end_can_write_before_the_coordinator_has_added_the_journal(repository, tmp_path):
-    async def main():
-        async with engine.open_database_context(repository) as database:
-            await database.write(lambda work: work.execute("INSERT INTO alembic_version VALUES ('0009')"))
-        assert await engine.undo_upgrade(repository)
-        async with open_cluster(repository, tmp_path) as cluster:
-            await cluster.create()
-            await engine.upgrade(repository)
-            await cluster.create(OTHER)
-            assert len(await cluster.database.fetch("SELECT id FROM journal_pending")) == 1
-
-    asyncio.run(main())
 
 
 def test_keys_that_were_rewrapped_under_a_lost_domain_key_are_recovered(cluster_runner):

@@ -482,17 +482,16 @@ def test_archiving_goes_on_after_a_clock_was_ahead(world: World) -> None:
 
 
 @pytest.mark.parametrize(
-    ("levels", "compress", "suffixes"),
+    ("settings", "suffixes"),
     [
-        ((7, 7), None, (".gz", ".gz")),
-        ((6, 7), None, (".log", ".log")),
-        ((6, 7), True, (".log", ".gz")),
-        ((7, 7), False, (".log", ".log")),
+        ((None, None), (".gz", ".gz")),
+        ((False, None), (".log", ".log")),
+        ((False, True), (".log", ".gz")),
+        ((False, False), (".log", ".log")),
     ],
 )
-def test_new_archives_are_compressed_from_level_7(world: World, levels, compress, suffixes) -> None:
-    for level in levels:
-        world.module.host.level = level
+def test_new_archives_are_compressed_and_others_keep_their_form(world: World, settings, suffixes) -> None:
+    for compress in settings:
         world.module.host.start()
         world.module.write_audit_files(1)
         world.restart(compress=compress)

@@ -13,9 +13,7 @@ from keystead.bootstrap.identity_trail import (
 from keystead.core.audit import archiving
 from keystead.core.audit.breaks import read_extent
 from keystead.core.audit.reading import TrailReader
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.authentication.audit_trail import ArchivableAuditTrail, IdentityAuditTrail
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY, SERVICE, read_host_audit_trail
 
@@ -25,7 +23,6 @@ LATER_TIME_MS = 1_000_000
 @pytest.fixture
 def trail(tmp_path: Path) -> Iterator[IdentityAuditTrail]:
     """Return the trail as the running service writes it."""
-    publish_data_format_level(HostDisk(tmp_path / "domain", public=True), MAX_SUPPORTED_FORMAT_LEVEL)
     with open_authentication_audit_trail(tmp_path, KEY) as trail:
         yield trail
 
@@ -33,7 +30,7 @@ def trail(tmp_path: Path) -> Iterator[IdentityAuditTrail]:
 @pytest.fixture
 def archivable_trail(tmp_path: Path) -> ArchivableAuditTrail:
     """Return it as the archiver gets it."""
-    return open_trail_for_archiver(tmp_path, KEY, tmp_path / "domain")
+    return open_trail_for_archiver(tmp_path, KEY)
 
 
 def finish(archived: ArchivableAuditTrail) -> int:

@@ -20,6 +20,11 @@ class InProcessConnection:
     up: bool = True
     asked: list[Request] = field(default_factory=list)
 
+    @property
+    def greeting(self) -> bool:
+        """Stands for the greeting, which a connection has while it is up."""
+        return self.up
+
     async def send_admin_request(self, request: Request) -> Response:
         """Send the request and let other tasks run."""
         await asyncio.sleep(0)

@@ -1,26 +1,18 @@
 """Raising the format level: only once every active member reads it."""
 
 import asyncio
-import subprocess
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from keystead.core.domain import change_request
-from keystead.core.domain.change_request import AddDomainKey, AddOperator
-from keystead.core.domain.state import Operator, Permission
 from keystead.core.format_level import (
     MAX_SUPPORTED_FORMAT_LEVEL,
+    MIN_WRITTEN_FORMAT_LEVEL,
     RANDOM_BYTES_IN_CONNECTION_NONCE,
     build_nonce_with_format_level,
 )
 from keystead.core.ports import Buffer
-from keystead.core.protocols.coordination import AbandonDomainTokenRequest, sign_request_to_install_token
-from keystead.core.protocols.module_session import messages
-from keystead.errors import FormatError, FormatLevelError, NeedsHigherLevel, ProcessesTooOld
-from keystead.primitives.openssh import dearmor
+from keystead.errors import FormatLevelError, ProcessesTooOld
 from keystead.services.coordinator.format_levels import DataFormatUpgrader
 from keystead.services.coordinator.server import OperatorConnection, RequestHandler
 from keystead.services.security_module import control
@@ -46,7 +38,7 @@ class StoredLevel:
     """The level in a repository."""
 
     def __init__(self) -> None:
-        self.now = 1
+        self.now = MIN_WRITTEN_FORMAT_LEVEL
 
     async def read_data_format_level(self) -> int:
         """Return the level."""
@@ -58,7 +50,7 @@ class StoredLevel:
 
 
 class UpgradeScenario:
-    """A coordinator that knows levels, in an installation of level 1."""
+    """A coordinator that knows levels, in an installation of the last release's level."""
 
     def __init__(self, world: CoordinationWorld) -> None:
         self.world = world
@@ -120,7 +112,7 @@ def test_an_older_module_prevents_raising_the_level() -> None:
         ]
         with pytest.raises(ProcessesTooOld, match="module-2"):
             await upgrade.raise_level()
-        assert upgrade.stored.now == 1
+        assert upgrade.stored.now == MIN_WRITTEN_FORMAT_LEVEL
         await upgrade.replace_module(1, ModuleHandler)
         assert await upgrade.raise_level() == MAX_SUPPORTED_FORMAT_LEVEL
 
@@ -198,60 +190,3 @@ def test_a_coordinator_without_a_repository_of_levels_refuses() -> None:
             await fetch_format_levels(world.network.make_node(world.operator), "coordinator")
 
     run_coordination_scenario(scenario)
-
-
-def sign_with_sha256(approved: change_request.ApprovedRequest, key: Path) -> change_request.ApprovedRequest:
-    """Return the request with a signature as ``ssh-keygen -O hashalg=sha256`` makes it."""
-    command = [
-        "ssh-keygen",
-        "-Y",
-        "sign",
-        "-O",
-        "hashalg=sha256",
-        "-n",
-        change_request.SSHSIG_NAMESPACE,
-        "-f",
-        str(key),
-    ]
-    signed = subprocess.run(command, input=approved.request, capture_output=True, check=True).stdout
-    (before,) = approved.signatures
-    return change_request.ApprovedRequest(approved.request, (replace(before, signature=dearmor(signed.decode())),))
-
-
-def test_links_wait_for_the_level() -> None:
-    """Earlier versions do not know the permission, and could not follow the domain any more."""
-
-    async def scenario(upgrade: UpgradeScenario) -> None:
-        domain = upgrade.world.domain
-        link = Operator.from_public_key("host-b", domain.keys["carrier"].public_key, frozenset({Permission.LINK}))
-        with pytest.raises(NeedsHigherLevel, match="Finish the upgrade first"):
-            await upgrade.levels.require_format_level_for_request(
-                AbandonDomainTokenRequest(domain.make_approved_request(AddOperator(link)))
-            )
-
-    run_upgrade_scenario(scenario)
-
-
-def test_signatures_that_earlier_versions_do_not_verify_wait_for_the_level(tmp_path: Path) -> None:
-    """They would stop every earlier member, front end and service from following the domain."""
-
-    async def scenario(upgrade: UpgradeScenario) -> None:
-        domain = upgrade.world.domain
-        key = tmp_path / "key"
-        key.touch(0o600)
-        key.write_bytes(domain.keys["officer"].dump())
-        approved = change_request.APPROVED_REQUEST_CODEC.decode(domain.make_approved_request(AddDomainKey()))
-        unusual = change_request.APPROVED_REQUEST_CODEC.encode(sign_with_sha256(approved, key))
-        made = domain.hosts[0].call(messages.Propose(unusual))
-        assert isinstance(made, messages.DomainTokenResponse), made
-        submission = sign_request_to_install_token(made.token, domain.operators["officer"].id, domain.keys["officer"])
-        for request in (submission, AbandonDomainTokenRequest(unusual)):
-            with pytest.raises(NeedsHigherLevel, match="Finish the upgrade first"):
-                await upgrade.levels.require_format_level_for_request(request)
-        await upgrade.levels.require_format_level_for_request(upgrade.world.make_install_request())
-        with pytest.raises(FormatError):
-            await upgrade.levels.require_format_level_for_request(AbandonDomainTokenRequest(b""))
-        upgrade.stored.now = 2
-        await upgrade.levels.require_format_level_for_request(submission)
-
-    run_upgrade_scenario(scenario)

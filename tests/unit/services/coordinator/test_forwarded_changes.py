@@ -21,8 +21,7 @@ IDENTITY, OTHER = (IdentityKey.generate(SeededRandomness(number, "identity")) fo
 class Module:
     """A module that remembers numbered changes."""
 
-    def __init__(self, changes: int, level: int = 3, signing: IdentityKey = IDENTITY) -> None:
-        self.level = level
+    def __init__(self, changes: int, signing: IdentityKey = IDENTITY) -> None:
         self.signing = signing
         self.greeting: Any = SimpleNamespace(incarnation=bytes(16), module=b"module")
         self.changes = [KeyTransaction((), (number,)) for number in range(1, changes + 1)]  # type: ignore[arg-type]
@@ -64,7 +63,6 @@ def collect_written_changes(repository: Repository, *modules: Module) -> tuple[l
         writer = ForwardedChangeWriter(
             repository,
             modules,
-            lambda module: module.level,
             lambda: [SimpleNamespace(id=b"module", ed25519=IDENTITY.public_key.ed25519)],
             lambda event, **_: events.append(event),
         )
@@ -84,13 +82,6 @@ def test_each_change_is_written_once() -> None:
 def test_changes_from_other_sources_are_not_written() -> None:
     """Whoever is between the coordinator and a module could destroy keys."""
     assert collect_written_changes(Repository(), Module(1, signing=OTHER)) == ([], ["key_use_not_signed"] * 4)
-
-
-def test_older_modules_are_not_queried() -> None:
-    """They would close the connection."""
-    module = Module(1, level=2)
-    assert collect_written_changes(Repository(), module) == ([], [])
-    assert module.asked == []
 
 
 def test_a_key_that_has_changed_since_does_not_hold_up_others() -> None:

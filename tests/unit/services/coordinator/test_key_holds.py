@@ -305,12 +305,6 @@ def test_expired_material_does_not_take_a_held_key_with_it(tmp_path, monkeypatch
     key.revive()
 
 
-def test_nothing_ends_while_all_modules_are_too_old_to_tell_why_a_key_is_due(key):
-    key.sweeper.get_newest_level = lambda _: 7
-    with pytest.raises(errors.PeerUnavailable, match="or later"):
-        key.sweep()
-
-
 def test_a_pending_deletion_is_named_from_a_restore_until_its_confirmation(tmp_path):
     key = WatchedKey(tmp_path)
     key.schedule_deletion()
@@ -398,12 +392,6 @@ def test_only_the_same_rule_can_be_set_in_its_last_week(aged, rule):
     assert aged.call("Keystead.PutShreddingRule", **rule) == "ValidationException"
 
 
-def test_a_rule_is_not_repeated_in_a_format_that_version_8_cannot_read(aged):
-    aged.run_for_days(15)
-    aged.restart_modules(8)
-    assert aged.call("Keystead.PutShreddingRule", AgeInDays=20) == "UnsupportedOperationException"
-
-
 def test_a_rule_that_only_woke_up_after_a_loss_was_not_set_again(aged):
     """The end of the last replica moves ``since``, which gives a week's notice."""
     metadata = aged.opened.metadata
@@ -427,14 +415,11 @@ def test_a_loss_that_version_8_accepted_holds_the_key_too(aged):
     assert aged.sweep() == 1
 
 
-def test_a_module_of_version_8_cannot_tell_that_a_rule_is_newer_than_the_loss(aged):
+def test_a_rule_that_is_newer_than_the_loss_is_not_held(aged):
     aged.lose_changes()
     aged.confirm()
     aged.call("Keystead.PutShreddingRule", AgeInDays=20)
     aged.run_for_days(20)
-    aged.sweeper.get_newest_level = lambda _: 8
-    assert aged.sweep() == 0
-    aged.sweeper.get_newest_level = lambda module: 8 if module.host is aged.domain.hosts[0] else 9
     assert aged.sweep() == 1
 
 

@@ -12,9 +12,10 @@ from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.lookup import list_lookup_attributes
 from keystead.core.audit.reading import TrailReader, build_block_of_entry, iter_entries
 from keystead.core.domain.change_request import APPROVED_REQUEST_CODEC
+from keystead.core.keys import scheduled_deletion
 from keystead.core.keys.metadata import BackingKey
 from keystead.core.keys.undeletion import require_reversible_deletion
-from keystead.core.protocols.module_session.messages import UndeleteKey
+from keystead.core.protocols.module_session.messages import EndDue, UndeleteKey
 from tests.simulators.deleted_keys import DirectConnection, OwnedKey, make_undeleter, run
 from tests.simulators.forgery import remove_approvals
 from tests.simulators.modules import ACCOUNT, SHREDDABLE_POLICY
@@ -107,7 +108,7 @@ def test_the_audit_trail_shows_an_undeletion_that_was_refused_or_withheld(key):
     with pytest.raises(errors.FencedError):
         key.undelete()
     ask_module(key, key.record)
-    key.restart_modules(level=6)
+    key.restart_modules()
     assert [entry.use.code for entry in read_undeletions(key)] == ["NotStored:FencedError", "MaybeStored:Unconfirmed"]
 
 
@@ -243,34 +244,45 @@ def test_the_deletion_of_a_key_without_material_is_final_once_its_shredding_is_c
     assert_final(key, "never had key material")
 
 
-def test_an_unfinished_upgrade_writes_the_old_tombstone_which_is_final(key):
-    key.restart_modules(level=5)
-    key.delete(swept=False)
-    with pytest.raises(errors.NeedsHigherLevel):
-        key.undelete()
-    run(key.sweeper.sweep())
+def test_a_stored_deletion_without_a_cause_is_final(key, monkeypatch):
+    monkeypatch.setattr(scheduled_deletion, "build_tombstone", lambda _metadata: None)
+    key.delete()
     assert key.opened.metadata.format == 1
-    key.restart_modules(level=6)
     assert_final(key, "before the upgrade")
 
 
-def test_the_sweep_waits_until_a_restarted_module_can_record_the_cause(key):
-    async def sweep_before_the_level_arrives():
-        for host in key.domain.hosts:
-            asyncio.get_running_loop().call_later(1, host.module.vault.permitted_level.raise_to, 6)
+def test_a_restarted_module_records_the_cause_before_it_is_told_the_level(key):
+    key.delete(swept=False)
+    key.restart_modules()
+    assert run(key.sweeper.sweep()) == 1
+    assert key.opened.metadata.tombstone.cause == "deletion"
+
+
+def test_the_sweep_waits_for_a_restarted_module_of_the_last_release(key, monkeypatch):
+    """Such a module deletes nothing until it has been told the format level."""
+    send = DirectConnection.send_admin_request
+
+    async def refuse_at_first(connection, request):
+        if isinstance(request, EndDue) and asyncio.get_running_loop().time() < ready:
+            raise errors.NotReady("no level yet")
+        return await send(connection, request)
+
+    async def sweep():
+        nonlocal ready
+        ready = asyncio.get_running_loop().time() + 1
         return await key.sweeper.sweep()
 
+    ready = 0.0
     key.delete(swept=False)
-    key.restart_modules(level=None)
-    assert run(sweep_before_the_level_arrives()) == 1
-    assert key.opened.metadata.tombstone.cause == "deletion"
+    monkeypatch.setattr(DirectConnection, "send_admin_request", refuse_at_first)
+    assert run(sweep()) == 1
 
 
 def test_shredding_does_not_wait_for_the_format_level(key):
     key.delete()
-    key.restart_modules(level=None)
+    key.restart_modules()
     assert key.call("Keystead.ShredKey")["ShreddingStatus"] == "SHRED_PENDING"
-    key.restart_modules(level=6)
+    key.restart_modules()
     assert_final(key, "it was shredded")
 
 

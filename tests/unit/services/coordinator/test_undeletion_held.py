@@ -8,8 +8,7 @@ import pytest
 from keystead import errors
 from keystead.core.domain.change_request import DeletedKey
 from keystead.core.keys.metadata import ShreddingRule, get_destruction_date
-from keystead.services.coordinator.format_levels import SYNC_INTERVAL_SECONDS
-from tests.simulators.deleted_keys import OwnedKey, run
+from tests.simulators.deleted_keys import DirectConnection, OwnedKey, run
 from tests.simulators.modules import SHREDDABLE_POLICY, FrontEnd
 from tests.simulators.signers import Signer
 
@@ -64,29 +63,26 @@ def test_a_held_key_that_awaits_its_first_import_can_be_revived():
     assert key.call("DescribeKey")["KeyMetadata"]["KeyState"] == "PendingImport"
 
 
-def test_a_module_that_would_remove_aliases_is_asked_last():
-    key = OwnedKey()
-    hold_as_unused(key)
-    newest = key.domain.hosts[-1]
-    key.undeleter.get_newest_level = lambda module: 9 if module.host is newest else 8
-    revive(key)
-    assert [host for host in key.domain.hosts if host.event_log.find_events("key undeleted")] == [newest]
-
-
-def test_an_undeletion_just_after_a_start_waits_briefly_for_the_levels_of_the_modules():
+def test_an_undeletion_just_after_a_start_waits_briefly_for_a_module(monkeypatch):
     key = OwnedKey()
     key.delete(swept=False)
     key.undeleter.check_key = key.sweeper.end_key_unless_held
+    send = DirectConnection.send_admin_request
 
-    async def undelete(seconds_until_report):
-        now = asyncio.get_running_loop().time
-        reported = now() + seconds_until_report
-        key.sweeper.get_newest_level = lambda _: 9 if now() >= reported else 0
+    async def send_if_connected(connection, request):
+        if not DirectConnection.greeting:
+            raise errors.PeerUnavailable("not connected")
+        return await send(connection, request)
+
+    async def undelete(seconds_until_connected):
+        asyncio.get_running_loop().call_later(seconds_until_connected, setattr, DirectConnection, "greeting", "hello")
         await key.undeleter.undelete_keys(key.approve())
 
-    with pytest.raises(errors.PeerUnavailable, match="no security module"):
-        run(undelete(seconds_until_report=60))
-    run(undelete(seconds_until_report=SYNC_INTERVAL_SECONDS))
+    monkeypatch.setattr(DirectConnection, "greeting", None)
+    monkeypatch.setattr(DirectConnection, "send_admin_request", send_if_connected)
+    with pytest.raises(errors.PeerUnavailable, match="not connected"):
+        run(undelete(seconds_until_connected=60))
+    run(undelete(seconds_until_connected=1))
     assert key.call("DescribeKey")["KeyMetadata"]["KeyState"] == "Disabled"
 
 

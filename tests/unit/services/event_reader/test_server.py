@@ -6,6 +6,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from keystead.host.system import HostLog
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
 from keystead.services.event_reader import server
 from keystead.services.event_reader.server import POLL_INTERVAL_SECONDS
+from keystead.services.security_module.vault import vault
 from tests.simulators.audit_trails import ROOT_CLAIMS, make_audit_block, make_user_claims
 from tests.simulators.event_lookup import ACCOUNT, READER_ADDRESS, SECOND_ACCOUNT, EventLookupHost
 from tests.simulators.loop import simulate
@@ -384,12 +386,9 @@ def test_archived_events_stay_in_the_index(lookup: EventLookupHost) -> None:
     assert lookup.look_up()["CompleteSince"] == last / 1000
 
 
-def test_a_new_installation_misses_nothing(lookup: EventLookupHost) -> None:
-    """Its first events are in the old form, until the coordinator has told the modules the format level."""
+def test_a_trail_of_one_file_in_format_1_misses_nothing(lookup: EventLookupHost) -> None:
     begin_trails_in_old_format(lookup)
     encrypt(lookup, lookup.create_key(), module=1)
-    with pytest.raises(AssertionError, match="UnsupportedOperationException"):
-        lookup.look_up()
     finish_upgrade(lookup)
     assert lookup.list_event_names() == ["Encrypt", "CreateKey"]
     lookup.index.close()
@@ -448,11 +447,12 @@ def test_an_upgraded_installation_reports_since_when_its_events_are_complete(loo
 
 
 def begin_trails_in_old_format(lookup: EventLookupHost) -> None:
-    """Have both modules begin a trail below format level 3."""
+    """Have both modules begin a trail in audit format 1, until ``finish_upgrade``."""
     for host in lookup.hosts.values():
-        host.level = 2
+        host.level = None
         host.log.files.clear()
-        host.start()
+        with patch.object(vault, "MIN_WRITTEN_FORMAT_LEVEL", 1):
+            host.start()
     lookup.front_ends = lookup.make_front_ends()
 
 

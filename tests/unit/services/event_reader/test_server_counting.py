@@ -194,18 +194,6 @@ def test_a_reader_counts_only_with_a_valid_permit(host: EventLookupHost) -> None
         asyncio.run(host.reader.handle_request(permit))
 
 
-def test_counts_and_failures_wait_for_the_end_of_the_upgrade(host: EventLookupHost) -> None:
-    """An event reader of the previous version would report that no request failed."""
-    for module in host.hosts.values():
-        module.level = 3
-        module.start()
-    host.front_ends = host.make_front_ends()
-    for call in (lambda: count(host), lambda: host.look_up(LookupAttributes=FAILURES)):
-        with pytest.raises(AssertionError, match="UnsupportedOperationException"):
-            call()
-    assert host.look_up()["ModulesAway"] == []
-
-
 def test_a_module_is_named_if_it_is_unreachable_or_its_counts_are_malformed(host: EventLookupHost) -> None:
     encrypt(host, host.create_key(), module=1)
     count(host)

@@ -6,20 +6,18 @@ from base64 import b64encode
 from collections.abc import Awaitable, Callable, Sequence
 from functools import wraps
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
 from keystead import errors
 from keystead.core.domain.change_request import (
-    APPROVED_REQUEST_CODEC,
     AddOperator,
     DeletedKey,
     UndeleteKeys,
-    get_required_format_level,
 )
 from keystead.core.domain.state import Permission
-from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.kmip import (
     IDENTITY_POLICY_FOR_KMIP_CLIENTS,
     compute_name_digest,
@@ -34,6 +32,7 @@ from keystead.core.keys.record import (
     KeyRecord,
     KeyTransaction,
 )
+from keystead.core.operations.lifecycle import states
 from keystead.core.operations.table import OPERATIONS, REQUEST_QUOTAS, find_operation
 from keystead.core.protocols.authentication import AuthenticatedRequest, KmipRequest
 from keystead.core.protocols.aws_json import kmip
@@ -311,14 +310,12 @@ async def test_an_administrators_deletion_keeps_the_object_visible_and_its_name_
 
 
 @run_in_event_loop
-async def test_a_deletion_during_an_upgrade_writes_what_older_services_can_read(site: Installation) -> None:
-    vault = site.domain.hosts[0].module.vault
-    vault.permitted_level = PermittedFormatLevel()
-    vault.permitted_level.raise_to(4)
+async def test_a_deletion_in_metadata_format_5_can_be_cancelled(site: Installation) -> None:
+    """That format does not say who has scheduled the deletion."""
     key_id = await site.create(NAS, "a")
-    await site.call("ScheduleKeyDeletion", KeyId=key_id)
-    assert vault.open_record(await site.read_record(key_id)).metadata.format == 5
-    vault.permitted_level.raise_to(5)
+    with patch.object(states, "_identify_kmip_deleter", return_value=None):
+        await site.call("ScheduleKeyDeletion", KeyId=key_id)
+    assert site.domain.hosts[0].module.vault.open_record(await site.read_record(key_id)).metadata.format == 5
     await site.call("CancelKeyDeletion", KeyId=key_id)
     assert await site.find_id("a") == key_id
 
@@ -369,15 +366,10 @@ async def test_a_forged_index_entry_gives_no_object_under_an_imported_id(site: I
 
 
 @run_in_event_loop
-async def test_only_the_client_imports_and_only_at_format_level_5(site: Installation) -> None:
+async def test_only_the_client_imports(site: Installation) -> None:
     new = {"Attributes": "eA==", "RandomBytes": 1, "ImportedId": "17"}
     with expect_service_error("ValidationException"):
         await site.call(kmip.CREATE_KMIP_OBJECTS_OPERATION, Owner="nas", Objects=[new])
-    vault = site.domain.hosts[0].module.vault
-    vault.permitted_level = PermittedFormatLevel()
-    vault.permitted_level.raise_to(4)
-    with expect_service_error("UnsupportedOperationException"):
-        await site.store.create_imported(NAS, make_secret_object(), "17")
 
 
 @run_in_event_loop
@@ -596,27 +588,6 @@ async def test_a_substituted_attachment_is_refused(site: Installation, kind: str
     body = json.dumps({"KeyId": key_id}).encode()
     outcome = site.front_end.submit_one(kmip.GET_KMIP_OBJECT_OPERATION, body, forged, **site.users[NAS.fingerprint])
     assert outcome.code == "KMSInternalException"
-
-
-def test_the_kmip_permission_needs_format_level_4(site: Installation) -> None:
-    """Services of version 0.3 could not read a domain that lists it."""
-    operator = replace(site.domain.operators["front-end"], permissions=(Permission.KMIP,))
-    assert (
-        get_required_format_level(
-            APPROVED_REQUEST_CODEC.decode(site.domain.make_approved_request(AddOperator(operator)))
-        )
-        == 4
-    )
-
-
-@run_in_event_loop
-async def test_objects_need_format_level_4(site: Installation) -> None:
-    """Modules of version 0.3 could not read their metadata."""
-    vault = site.domain.hosts[0].module.vault
-    vault.permitted_level = PermittedFormatLevel()
-    vault.permitted_level.raise_to(3)
-    with expect_service_error("UnsupportedOperationException"):
-        await site.create()
 
 
 @run_in_event_loop

@@ -5,16 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from keystead.core.domain.change_request import AddDomainKey
 from keystead.core.protocols.links import (
     MAX_HOSTS,
     MESSAGE_CODEC,
-    MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY,
     HostAddress,
     HostList,
 )
 from keystead.errors import FormatError
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.services.link.hosts import KnownHosts
 from tests.unit.services.link.joined_hosts import Domain, Host, run_on_uvloop
 
@@ -126,34 +123,12 @@ def test_a_host_announces_its_peers_to_each_other(tmp_path: Path) -> None:
         for host, own, told in zip(hosts, (A, B, C), known, strict=True):
             told.own = own
             host.documents.hosts = told
-            publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY)
         for host in (hosts[0], hosts[2]):
             host.exchange_documents(hosts[1])
         await known[0].wait_for_host("host-c")
         await known[2].wait_for_host("host-a")
         assert known[0].select_hosts_in_domain(is_always_listed)["host-c"] == C
         for host in hosts:
-            await host.close()
-
-    run_on_uvloop(main())
-
-
-@pytest.mark.slow
-def test_older_links_get_no_announcements(tmp_path: Path) -> None:
-    """They would close the connection."""
-    domain = Domain()
-
-    async def main() -> None:
-        first, second = (Host(domain, name, tmp_path) for name in ("host-a", "host-b"))
-        for host, own in ((first, A), (second, B)):
-            host.documents.hosts.own = own
-            publish_data_format_level(host.disk, MIN_FORMAT_LEVEL_FOR_HOST_DISCOVERY - 1)
-        first.exchange_documents(second)
-        domain.change(AddDomainKey())
-        domain.publish(second.disk)
-        await first.log.wait_for_event("documents_fetched")  # sent later than the addresses would be
-        assert first.documents.hosts.select_hosts_in_domain(is_always_listed) == {}
-        for host in (first, second):
             await host.close()
 
     run_on_uvloop(main())

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import TrailReader
 from keystead.core.domain.change_request import AddDomainKey, DamagedKey, DiscardDamagedKeys, RetireDomainKey
-from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.record import KeyRecord
 from keystead.core.protocols.aws_json.extension import REINSTATE_KEY_OPERATION, SUSPEND_KEY_OPERATION
 from keystead.core.protocols.module_session.messages import (
@@ -20,10 +19,8 @@ from keystead.core.protocols.module_session.messages import (
     FindDamage,
     RepairedKeyRecordResponse,
     Response,
-    UseFormatLevel,
 )
 from keystead.errors import (
-    NeedsHigherLevel,
     NotPermitted,
     RecordError,
     Refusal,
@@ -135,17 +132,6 @@ def rewrap_and_reconnect(keeping: DamagedKeyScenario) -> FrontEnd:
         tokens=keeping.record.tokens | {one.version: one.token for one in outcome.change.tokens},
     )
     return front
-
-
-def test_a_record_without_a_version_needs_a_new_format_level(damage_scenario: DamagedKeyScenario) -> None:
-    """Version 0.1.0 would take it for an altered record."""
-    damage_scenario.domain.hosts[0].module.vault.permitted_level = before = PermittedFormatLevel()
-    before.raise_to(1)
-    refused = damage_scenario.discard(damage_scenario.make_approved_request(1))
-    assert isinstance(refused, ErrorResponse)
-    assert refused.number == NeedsHigherLevel.number
-    damage_scenario.domain.hosts[0].call(UseFormatLevel(2))
-    assert isinstance(damage_scenario.discard(damage_scenario.make_approved_request(1)), RepairedKeyRecordResponse)
 
 
 def test_a_lost_newest_version_is_replaced(damage_scenario: DamagedKeyScenario) -> None:

@@ -146,7 +146,7 @@ def test_a_host_refuses_another_new_key_than_the_other_hosts_have(site, commande
         report = StreamReport(
             stream_id=name, host=name, segment_number=1, complete_at=HostClock().now(), target="", recipients=recipients
         )
-        assert run_on_database(locate_repository(commanded.data), partial(write_stream_report, report=report))
+        run_on_database(locate_repository(commanded.data), partial(write_stream_report, report=report))
     words = ("backup", "recipient", action, "--data", commanded.data, "--recovery-key")
     for file in ("new.key", "other.key"):
         site.run_command(*words, file, status=ExitStatus.REFUSED)

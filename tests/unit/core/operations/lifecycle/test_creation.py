@@ -8,7 +8,6 @@ from uuid import UUID
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.record import POLICY_ATTACHMENT
 from keystead.core.protocols.aws_json.extension import CREATE_KEY_OPERATION, REKEY_OPERATION
 from keystead.core.protocols.aws_json.rendering import encode_response_body
@@ -258,33 +257,14 @@ def test_key_ids_are_in_order_of_time(service: SimulatedService) -> None:
     assert all(made == sorted(made) for made in ids.values())
 
 
-@pytest.mark.parametrize(("level", "version"), [(8, 7), (9, 4), (None, 4)])
-def test_key_ids_have_version_4_unless_older_modules_may_run(service, monkeypatch, level, version):
-    permitted = PermittedFormatLevel()
-    if level is not None:
-        permitted.raise_to(level)
-    monkeypatch.setattr(service.vault, "require_format_level", permitted.require_at_least)
-    assert UUID(service.create()).version == version
+def test_key_ids_have_version_4(service):
+    assert UUID(service.create()).version == 4
 
 
-def test_a_replay_at_a_module_of_the_last_release_finds_the_key(service, monkeypatch):
-    permitted = PermittedFormatLevel()
-    permitted.raise_to(8)
-    monkeypatch.setattr(service.vault, "require_format_level", permitted.require_at_least)
+def test_a_replay_at_a_module_of_the_last_release_finds_the_key(service):
     claims = replace(service.make_claims("CreateKey"), id=bytes(16), issued=START_TIME_MS)
     created = service.call_with_claims("CreateKey", CreateKeyRequest(), claims)
-    assert created.key_metadata.key_id == "01a0c450-6c7b-798e-b008-9c6e9835b2ce"  # as version 0.8.0 derives it
-
-
-def test_key_ids_stay_in_order_of_time_when_the_upgrade_is_finished(service, monkeypatch):
-    permitted = PermittedFormatLevel()
-    monkeypatch.setattr(service.vault, "require_format_level", permitted.require_at_least)
-    ids = []
-    for level in (8, 8, 9, 9):
-        permitted.raise_to(level)
-        service.clock += 1
-        ids.append(service.create())
-    assert ids == sorted(ids)
+    assert created.key_metadata.key_id == "01a0c450-6c7b-498e-b008-9c6e9835b2ce"  # as version 0.11.0 derives it
 
 
 def test_creating_a_key_with_tags_needs_a_second_permission(service: SimulatedService) -> None:

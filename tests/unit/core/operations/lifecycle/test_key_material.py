@@ -12,7 +12,6 @@ from keystead.core.protocols.aws_json.extension import (
     LIST_KEY_MATERIALS_OPERATION,
     ItemToDecrypt,
 )
-from keystead.errors import NeedsHigherLevel
 from keystead.identifiers import KeyId
 from tests.simulators.operations import SimulatedService, expect_service_error
 
@@ -123,17 +122,3 @@ def test_material_that_cannot_be_destroyed_separately_is_rejected(rotated_key: R
     rotated_key.service.authorizer.denied = {"keystead:ShredKey"}
     with expect_service_error("AccessDeniedException"):
         rotated_key.call_end_key_material(1)
-
-
-def test_old_versions_of_keystead_can_read_keys_until_the_upgrade_is_finished(
-    rotated_key: RotatedKey, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Until then, the use of an older key version counts as a use of the key alone."""
-
-    def refuse(_level: int) -> None:
-        raise NeedsHigherLevel("unfinished")
-
-    monkeypatch.setattr(rotated_key.service.vault, "require_format_level", refuse)
-    rotated_key.service.decrypt(rotated_key.sealed[0])
-    metadata = rotated_key.service.read_key_metadata(rotated_key.key)
-    assert (metadata.format, metadata.used_for, metadata.old_uses) == (1, "Decrypt", ())

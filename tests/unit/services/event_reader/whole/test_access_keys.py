@@ -6,8 +6,9 @@ from contextlib import closing
 
 import pytest
 
-from keystead.core.protocols.module_session.messages import UseFormatLevel
+from keystead.core.audit import blocks
 from keystead.identifiers import key_arn, root_arn
+from keystead.services.security_module.requests import audit_trail
 from tests.simulators.event_lookup import ACCOUNT, SECOND_ACCOUNT, EventLookupHost
 from tests.simulators.identity_trail import read_audit_trail
 from tests.simulators.modules import REGION
@@ -28,9 +29,9 @@ def call(host, action, members, *keys, context=None):
     return front_end.call_successfully(action, members, *records, context=context or {"access-key": LEAKED})
 
 
-def restart_at_level(host, level):
+def restart_modules(host):
     for module in host.hosts.values():
-        module.level = level
+        module.level = None
         module.start()
     host.front_ends = host.make_front_ends()
 
@@ -69,13 +70,13 @@ def test_the_owner_of_a_role_does_not_see_the_access_key_that_assumed_it(host):
 
 
 def test_an_upgraded_installation_says_since_when_events_name_access_keys(host):
-    restart_at_level(host, 5)
-    call(host, "CreateKey", {"Description": "old"})
+    with pytest.MonkeyPatch.context() as earlier:  # records without access keys and parameters
+        earlier.setattr(blocks, "ACCESS_KEY_CONTEXT_KEYS", ())
+        earlier.setattr(audit_trail, "encode_parameters", lambda _request: "")
+        earlier.setattr(audit_trail, "encode_results", lambda _body: "")
+        call(host, "CreateKey", {"Description": "old"})
     assert read_contexts(host) == [{}]
-    assert host.use("Keystead.LookupEvents", BY_ACCESS_KEY) == {"error": "UnsupportedOperationException"}
     upgraded = host.domain.clock.time
-    for module in host.hosts.values():
-        module.call(UseFormatLevel(6))
     call(host, "ListKeys", {})
     assert host.list_event_names(**BY_ACCESS_KEY) == ["ListKeys"]
     assert host.look_up(**BY_ACCESS_KEY)["CompleteSince"] == (upgraded + 1) / 1000
@@ -94,7 +95,7 @@ def test_events_that_an_older_reader_indexed_are_reported_as_a_gap(host):
 
 
 def test_a_restarted_module_records_access_keys_before_it_knows_the_level(host):
-    restart_at_level(host, None)
+    restart_modules(host)
     call(host, "ListKeys", {})
     assert read_contexts(host) == [{"access-key": LEAKED}]
 
@@ -102,7 +103,7 @@ def test_a_restarted_module_records_access_keys_before_it_knows_the_level(host):
 def test_changes_in_one_frame_keep_their_own_parameters_also_in_corrections_after_a_restart(host):
     front_end = host.front_ends[0]
     front_end.submit(*[front_end.make_work_item("CreateKey", b'{"Description":"%d"}' % number) for number in (1, 2)])
-    restart_at_level(host, 6)
+    restart_modules(host)
     host.hosts["module-1"].module.executor.unconfirmed_changes.settle(host.domain.clock.time)
     assert [json.loads(context["parameters"])["description"] for context in read_contexts(host)] == ["1", "2"] * 2
 

@@ -12,12 +12,10 @@ from keystead.core.audit.corrections import apply_corrections
 from keystead.core.audit.reading import AuditEntry, AuditFilter, TrailReader
 from keystead.core.audit.unstored_changes import (
     CORRECTION_WINDOW_MS,
-    MIN_FORMAT_LEVEL_FOR_CORRECTIONS,
     UNCONFIRMED_CODE,
 )
 from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.protocols.module_session import messages
-from keystead.core.protocols.module_session.work import NOT_READY_ERROR_CODE
 from keystead.identifiers import Region
 from keystead.services.security_module.requests import corrections
 from tests.simulators.event_lookup import SECOND_ACCOUNT, EventLookupHost
@@ -187,26 +185,10 @@ def test_a_request_that_changes_nothing_gets_no_ticket_for_a_report(front_end: F
         assert (outcome.code, outcome.message) == ("", None)
 
 
-def test_no_ticket_is_issued_while_older_modules_may_run(tmp_path: Path) -> None:
-    domain = ModuleDomain().install_domain_key()
-    domain.hosts[0].level = 4
-    domain.hosts[0].start()
-    assert FrontEnd(domain).submit_one("CreateKey", b"{}").message is None
-    assert read_outcomes(domain.hosts[0], tmp_path) == [""]
-
-
-def test_a_first_change_waits_until_the_module_knows_whether_to_issue_tickets(tmp_path: Path) -> None:
+def test_a_first_change_gets_a_ticket_before_a_coordinator_reports_the_level() -> None:
     domain = ModuleDomain().install_domain_key()
     host = domain.hosts[0]
     host.level = None
-    host.start()
-    front_end = FrontEnd(domain)
-    assert front_end.submit_one("GenerateRandom", b'{"NumberOfBytes": 1}').code == ""
-    assert front_end.submit_one("CreateKey", b"{}").code == NOT_READY_ERROR_CODE
-    assert read_outcomes(host, tmp_path) == []
-
-    host.call(messages.UseFormatLevel(MIN_FORMAT_LEVEL_FOR_CORRECTIONS))
-    assert create_key(front_end)
     host.start()
     assert create_key(FrontEnd(domain))
 

@@ -5,24 +5,21 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from keystead.core.format_level import RANDOM_BYTES_IN_CONNECTION_NONCE, build_nonce_with_format_level
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.core.protocols.module_session.work import UNCONFIRMED_MATERIAL_ERROR_CODE
 from keystead.services.security_module.requests import new_material
 from tests.simulators.modules import FrontEnd, ModuleDomain
 
 
-def connect_current_front_end(domain, host=0):
+def connect_front_end(domain, host=0):
     front_end = FrontEnd(domain, host)
-    front_end.peer = front_end.connect(
-        host, build_nonce_with_format_level(domain.randomness.generate_bytes(RANDOM_BYTES_IN_CONNECTION_NONCE))
-    )
+    front_end.confirms_new_material = False
     return front_end
 
 
 @pytest.fixture
 def front_end():
-    return connect_current_front_end(ModuleDomain(2).install_domain_key())
+    return connect_front_end(ModuleDomain(2).install_domain_key())
 
 
 def try_encrypt(front_end, key, record=None):
@@ -66,7 +63,7 @@ def test_a_confirmed_rotation_does_not_confirm_another_one_with_the_same_version
 def test_a_module_that_missed_the_confirmation_still_decrypts(front_end):
     key = create_confirmed_key(front_end)
     ciphertext = front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": "eA=="}, front_end.records[key])
-    other, record = connect_current_front_end(front_end.domain, 1), front_end.records[key]
+    other, record = connect_front_end(front_end.domain, 1), front_end.records[key]
     assert try_encrypt(other, key, record) == UNCONFIRMED_MATERIAL_ERROR_CODE
     assert (
         other.call_successfully("Decrypt", {"CiphertextBlob": ciphertext["CiphertextBlob"]}, record)["Plaintext"]
@@ -78,15 +75,7 @@ def test_old_material_needs_no_confirmation(front_end):
     """Otherwise a module that has restarted could not encrypt while the database has no primary."""
     key = front_end.create()
     front_end.domain.clock.time += new_material.UNCOMMITTED_CHANGE_WINDOW_MS
-    assert try_encrypt(connect_current_front_end(front_end.domain), key, front_end.records[key]) == ""
-
-
-def test_a_front_end_of_an_earlier_version_is_not_asked_for_a_confirmation(front_end):
-    key = front_end.create()
-    front_end.peer = front_end.connect(
-        0, build_nonce_with_format_level(bytes(RANDOM_BYTES_IN_CONNECTION_NONCE))[:-1] + bytes([3])
-    )
-    assert try_encrypt(front_end, key) == ""
+    assert try_encrypt(connect_front_end(front_end.domain), key, front_end.records[key]) == ""
 
 
 def test_the_oldest_confirmation_is_evicted(front_end, monkeypatch):

@@ -78,7 +78,6 @@ def test_unknown_keys_are_rewrapped_and_evict_no_shredding(monkeypatch):
 
 def test_a_shredding_covers_a_rewrapped_copy_that_the_database_withholds():
     key = RotatingKey()
-    key.domain.hosts[0].module.vault.permitted_level.raise_to(6)
     (withheld,) = key.domain.rewrap_record(key.first).change.tokens
     key.call("Keystead.DescribeShredding", key.commit("Keystead.ShredKey", key.first))
     assert withheld.domain_key.hex() in key.response["AwaitedDomainKeys"]

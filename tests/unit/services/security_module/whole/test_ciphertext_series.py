@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
 from keystead.identifiers import KeyId
 from keystead.primitives.randomness import SystemRandomness
@@ -127,13 +126,7 @@ def test_a_single_request_makes_no_series(customer: Customer) -> None:
     assert blobs[0].nonce != blobs[1].nonce
 
 
-def test_earlier_versions_get_ciphertexts_that_they_read(customer: Customer) -> None:
-    """They serve beside newer ones until an upgrade is finished, and in other regions for longer."""
-    customer.vault.permitted_level = PermittedFormatLevel()
-    assert [CiphertextBlob.decode(blob).number for blob in customer.encrypt_batch()] == [None] * 4
-    customer.vault.permitted_level.raise_to(1)
-    assert [CiphertextBlob.decode(blob).number for blob in customer.encrypt_batch()] == [None] * 4
-    customer.vault.permitted_level.raise_to(2)
+def test_only_single_region_keys_encrypt_in_series(customer: Customer) -> None:
     assert [CiphertextBlob.decode(blob).number for blob in customer.encrypt_batch()] == [0, 1, 2, 3]
     everywhere = customer.front_end.create(MultiRegion=True)
     assert [CiphertextBlob.decode(blob).number for blob in customer.encrypt_batch(everywhere)] == [None] * 4

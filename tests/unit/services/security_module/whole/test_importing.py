@@ -13,7 +13,6 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.x509 import ObjectIdentifier
 
 from keystead.core.domain.change_request import AddDomainKey, RetireDomainKey
-from keystead.core.format_level import PermittedFormatLevel
 from keystead.core.keys.metadata import KeyMetadata, decode_metadata
 from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.protocols.module_session.messages import (
@@ -30,7 +29,7 @@ from keystead.core.protocols.module_session.rewrapping import (
     decode_rewrap_response,
     encode_rewrap_request,
 )
-from keystead.core.protocols.module_session.work import NOT_READY_ERROR_CODE, WorkItemResult
+from keystead.core.protocols.module_session.work import WorkItemResult
 from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import EndNotDue, FormatError, NotAgreed
 from keystead.identifiers import KeyId
@@ -451,25 +450,16 @@ def test_shredding_awaits_the_domain_key_of_replaced_material(import_scenario: I
     assert told["AwaitedDomainKeys"] == sorted(one.id.hex() for one in import_scenario.domain.state.domain_keys)
 
 
-def test_metadata_keeps_the_format_that_earlier_versions_read(import_scenario: ImportScenario) -> None:
-    """A request that needs a new form is refused until the upgrade is finished; a module that was not told waits."""
+def test_metadata_keeps_the_oldest_format_that_holds_it(import_scenario: ImportScenario) -> None:
     import_scenario.import_material()
     import_scenario.import_material(SECOND_MATERIAL, ImportType="NEW_KEY_MATERIAL", **NO_EXPIRY)
     pending = import_scenario.decrypt_metadata().pending
     assert pending is not None
     delete = {"KeyMaterialId": pending.material_id.hex()}
-    import_scenario.vault.permitted_level = PermittedFormatLevel()
-    assert import_scenario.try_execute("DeleteImportedKeyMaterial", delete).code == NOT_READY_ERROR_CODE
-    import_scenario.vault.permitted_level.raise_to(1)
-    refused = import_scenario.try_execute("DeleteImportedKeyMaterial", delete)
-    assert refused.code == "UnsupportedOperationException"
-    assert "keystead upgrade finish" in str(refused.message)
     import_scenario.execute("UpdateKeyDescription", {"Description": "still the first form"})
     assert import_scenario.decrypt_metadata().format == 1
-    import_scenario.vault.permitted_level.raise_to(2)
     import_scenario.execute("DeleteImportedKeyMaterial", delete)
     assert import_scenario.decrypt_metadata().format == 2
-    import_scenario.vault.permitted_level = PermittedFormatLevel()  # the stored form proves that the level was raised
     import_scenario.execute("UpdateKeyDescription", {"Description": "the second form"})
 
 

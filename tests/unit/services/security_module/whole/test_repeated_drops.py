@@ -12,7 +12,6 @@ from keystead.core.domain.change_request import (
     AbandonPendingDomainToken,
     DropDomainKey,
     ReplaceDomainSettings,
-    get_required_format_level,
 )
 from keystead.core.domain.domain_token import decode_body, hash_token
 from keystead.core.domain.release import ProofOfAbandonedDomainToken
@@ -121,9 +120,8 @@ def test_a_salted_drop_is_rebuilt_from_its_difference(key):
     assert rebuild_token(domain.state, domain.hash, difference) == token
 
 
-def test_salts_need_format_level_9_and_cannot_be_turned_off():
+def test_salts_cannot_be_turned_off():
     domain = BoundedDomain()
-    assert get_required_format_level(APPROVED_REQUEST_CODEC.decode(domain.make_approved_request(SALT_SWITCH))) == 9
     domain.change(SALT_SWITCH)
     with pytest.raises(errors.StateMismatch, match="cannot be undone"):
         issue(domain.hosts[0], domain.make_approved_request(SWITCH))

@@ -542,7 +542,7 @@ def test_arbitrary_content_is_refused_or_fails_alone(content: bytes, garbage: by
     executor = SHARED_FRONT_END.domain.hosts[0].module.executor
     audience, now = SHARED_FRONT_END.session.operator, SHARED_FRONT_END.domain.clock.now()
     with pytest.raises(FormatError):
-        executor.execute_frame(b"\x01" + content, audience, 4, now)
+        executor.execute_frame(b"\x01" + content, audience, now)
     record = KeyRecord(garbage, {1: garbage}, {"policy": garbage})
     items = (
         WorkItem(garbage, garbage, (record,)),
