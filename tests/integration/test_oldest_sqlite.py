@@ -22,7 +22,6 @@ EXCLUDED_KEYWORDS = (
     "postgresql",
     # These undo old upgrades, which is refused.
     "test_earlier_versions_use_the_database_until_the_upgrade_is_finished",
-    "test_a_front_end_can_write_before_the_coordinator_has_added_the_journal",
     "test_an_upgrade_keeps_the_level",
     # This measures the statement that only newer versions run.
     "(test_a_statement_scans_only and record and uses)",

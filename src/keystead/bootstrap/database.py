@@ -12,6 +12,7 @@ from keystead.bootstrap.runtime.self_tests import create_disk_tests
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.database_hosts import POSTGRESQL_PORT
 from keystead.core.domain.state import DomainState
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.core.protocols.introductions import DATABASE_HOST_ANNOUNCEMENT_CODEC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import FormatError, OperatorError, Refusal
@@ -21,7 +22,7 @@ from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.retention_clock import RetentionClock
 from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DomainDirectory, read_data_format_level
 from keystead.persistence.engines.postgresql import PostgresqlDatabase
 from keystead.primitives.process_hardening import harden_process
 from keystead.services.database.agent import Agent
@@ -80,7 +81,7 @@ async def _serve(configuration: DatabaseConfiguration) -> None:
         retention_clock = RetentionClock(HostDisk(folders.own), clock, last_ran=0)
         loops = (
             retention_clock.run(),
-            agent.run(domain.read_state, domain.list_other_database_agents, domain.do_all_hosts_support_queries),
+            agent.run(domain.read_state, domain.list_other_database_agents, domain.is_migrated),
             agent.maintain_users(PrivilegeManager(repository)),
             agent.terminate_untrusted_sessions(server),
             agent.fail_over_when_primary_stalls(server),
@@ -120,6 +121,14 @@ class _LocalDomainView:
         except (Refusal, OSError) as error:
             self._log.log_throttled("error", "domain_directory_not_followed", reason=str(error))
         return self._directory.state
+
+    def is_migrated(self) -> bool:
+        """Whether the data has reached the lowest written format level. The agent starts before the migration."""
+        try:
+            level = read_data_format_level(HostDisk(Path(self._configuration.domain_directory)))
+        except (OperatorError, OSError):
+            return False
+        return level >= MIN_WRITTEN_FORMAT_LEVEL
 
     def list_other_database_agents(self) -> dict[str, str]:
         """Return the addresses of the other hosts' database agents, by host name.

@@ -97,13 +97,13 @@ class Agent:
         self,
         domain: Callable[[], DomainState | None],
         others: Callable[[], Mapping[str, str]],
-        is_upgraded: Callable[[], bool],
+        is_migrated: Callable[[], bool],
     ) -> None:
         """Once a second, update etcd and Patroni to match the domain's list of hosts, until cancelled.
 
         ``domain`` returns the newest domain state, or None before the host is fully set up. ``others`` returns the
-        addresses of the other hosts' agents by name. ``is_upgraded`` returns whether all hosts run a Keystead version
-        in which each service has its own database client certificate.
+        addresses of the other hosts' agents by name. ``is_migrated`` returns whether old data has been migrated.
+        Only then does each service get its own database client certificate, so that a refused migration changes none.
         """
         try:
             while True:
@@ -113,7 +113,7 @@ class Agent:
                 is_usable = state is not None and state.version >= self._accepted.version
                 try:
                     await self._reconcile(state if is_usable else None, agents)
-                    if self._clients.uses_per_service_certificates() or is_upgraded():
+                    if self._clients.uses_per_service_certificates() or is_migrated():
                         await self._clients.synchronize(self._etcd, self._all_hosts)
                 except PeerUnavailable as error:
                     self._problem = str(error)
