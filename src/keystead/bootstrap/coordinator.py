@@ -16,6 +16,7 @@ import msgspec
 
 from keystead.backup.shipping.shipper import run_in_thread
 from keystead.backup.state import copy_mark
+from keystead.bootstrap.migration import delete_kept_files_when_obsolete, migrate_region
 from keystead.bootstrap.runtime.continuous_backup import build_continuous_backup, read_drill_metrics
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
@@ -26,7 +27,7 @@ from keystead.core.common_metrics import SampleSource
 from keystead.core.domain_key_rotation.rotation import RotationLimits
 from keystead.core.ports import Network
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.errors import OperatorError, Refusal, RepositoryBusy, RepositoryUnavailable
+from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host.config.other_hosts import load_config_with_peer_addresses
 from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.data_directory import PRUNED_TOKENS_DIRECTORY
@@ -39,11 +40,8 @@ from keystead.persistence.database import Database
 from keystead.persistence.domain import domain_directory, domain_tokens
 from keystead.persistence.domain.rotations import SqlRotationRepository
 from keystead.persistence.engines.engine import (
-    format_display_name,
     is_postgresql_url,
     open_database,
-    upgrade,
-    wait_for_database_address,
 )
 from keystead.persistence.engines.measured import MeasuredDatabase
 from keystead.persistence.engines.postgresql_options import describe_ignored_address
@@ -164,7 +162,8 @@ def serve(config: Path) -> int:
 
 
 async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
-    await _migrate_repository(configuration.repository)
+    domain, own = Path(configuration.domain_directory), Path(configuration.operator_key).parent
+    await migrate_region(domain, own, configuration.repository, configuration.listen, configuration.modules)
     log = ServiceLog("coordinator", HostClock())
     network = unix.UnixNetwork(group_may_connect=configuration.group_may_connect)
     if is_postgresql_url(configuration.repository):
@@ -178,26 +177,23 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     is_member = partial(_is_operator_of_domain, configuration, measured_database)
     # Read this before the journal gets an entry with the present time, which may be wrong.
     last_ran = await held_keys.read_last_change_time(measured_database) or HostClock().now()
-    retention = RetentionClock(HostDisk(Path(configuration.operator_key).parent), HostClock(), last_ran)
-    retention_task = asyncio.create_task(retention.run())
+    retention = RetentionClock(HostDisk(own), HostClock(), last_ran)
     journal = JournalManager(
         measured_database, journal_copy, name, is_member, HostClock(), log.log_throttled, retention.measure_age
     )
-    journal_task = asyncio.create_task(journal.run())
     key_index = KeyIndex(journal_copy.path.with_suffix(INDEX_SUFFIX))
     rollbacks = KeyRollbackMonitor(measured_database, key_index, journal.run_maintenance, is_member, log.log_throttled)
-    rollback_task = asyncio.create_task(rollbacks.run())
     backup = build_continuous_backup(configuration, measured_database, name, is_member, log, retention.measure_age)
-    backup_task = asyncio.create_task(backup.run())
-    format_level_task = asyncio.create_task(
-        format_levels.keep_format_level_file_updated(
-            schema.SqlDataFormatLevelRepository(measured_database),
-            HostDisk(Path(configuration.domain_directory), public=True),
-            partial(log.log_throttled, "warning"),
-        )
+    publish_level = format_levels.keep_format_level_file_updated(
+        schema.SqlDataFormatLevelRepository(measured_database),
+        HostDisk(domain, public=True),
+        partial(log.log_throttled, "warning"),
     )
+    delete_kept_files = delete_kept_files_when_obsolete(own, measured_database)
+    loops = (retention.run(), journal.run(), rollbacks.run(), backup.run(), publish_level, delete_kept_files)
+    background_tasks = list(map(asyncio.create_task, loops))
     stopped = asyncio.create_task(wait_for_stop_signal())
-    volume = VolumeMonitor(Path(configuration.domain_directory), HostClock())
+    volume = VolumeMonitor(domain, HostClock())
     volume.poll()
     monitored = MonitoredComponents(
         sample_sources=[
@@ -239,7 +235,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
                 await backup.ship_remaining_changes()
                 await journal.copy_remaining_changes()
     finally:
-        for task in (format_level_task, journal_task, rollback_task, backup_task, retention_task):
+        for task in background_tasks:
             task.cancel()
         await key_index.close()
         await journal_copy.close()
@@ -476,19 +472,6 @@ async def _warn_about_durability(repository: str, log: ServiceLog) -> None:
     with suppress(RepositoryUnavailable):  # the next statement reports it
         for concern in await list_durability_risks(repository):
             log.warning("repository_may_lose_changes", reason=concern)
-
-
-async def _migrate_repository(repository: str) -> None:
-    """Create the repository, or migrate it to the schema of this version."""
-    await wait_for_database_address(repository)
-    try:
-        await upgrade(repository)
-    except RepositoryUnavailable as error:
-        raise OperatorError(
-            f"cannot write the repository {format_display_name(repository)}: {error}",
-            "check that the database is running and writable; restore a backup only if it is damaged",
-            is_transient=isinstance(error, RepositoryBusy),
-        ) from None
 
 
 def _load_domain_token_chain(configuration: CoordinatorConfiguration, disk: HostDisk) -> ledger.DomainTokenChain:

@@ -48,7 +48,7 @@ from keystead.cli.options import (
     JsonOption,
     is_data_directory_named,
 )
-from keystead.cli.selection import check_clone, read_selection, split_cluster_options
+from keystead.cli.selection import check_installation, read_selection, split_cluster_options
 from keystead.errors import OperatorError, UsageError
 from keystead.host import manual
 from keystead.host.advice import (
@@ -490,7 +490,7 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
             return 0
         selection = read_selection(commands, arguments)
         with select_installation(selection):
-            check_clone(commands, arguments, selection)
+            check_installation(commands, arguments, selection)
             commands(arguments)
     except OperatorError as error:
         with select_installation(selection):

@@ -25,6 +25,12 @@ _COMMANDS_FOR_CLONES: Final = (
     *("restore", "serve", "take-over", "up", "upgrade host"),
 )
 """These are ordinary clients, read only local files, or deal with a clone themselves."""
+_COMMANDS_FOR_OLD_DATA: Final = (
+    *shell_selection.READ_ONLY_COMMANDS,
+    *("init", "join", "kmip create-key", "objects check-store", "objects decrypt", "objects rewrap", "recovery offer"),
+    "upgrade",
+)
+"""Like the commands for clones, these store nothing that has a format level, or prepare the migration."""
 
 
 def split_cluster_options(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
@@ -66,8 +72,8 @@ def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: A
     return _build_selection(options, data)
 
 
-def check_clone(root: Any, arguments: Sequence[str], selection: Selection) -> None:  # noqa: ANN401 - as above
-    """Raise UnreachableError if the selected installation is a clone, from which the command may reach the original."""
+def check_installation(root: Any, arguments: Sequence[str], selection: Selection) -> None:  # noqa: ANN401 - as above
+    """Raise OperatorError if the command may reach the original from a clone, or change data that is not migrated."""
     path, options = _read_options(root, arguments)
     command = " ".join(path)
     is_exempt = options.get("--iam") or {"-h", "--help", "--take-over"} & {*arguments}
@@ -75,11 +81,13 @@ def check_clone(root: Any, arguments: Sequence[str], selection: Selection) -> No
         return
     if sys.platform != "linux":  # no host runs here, and the checks need Linux
         return
-    from keystead.admin.common import clone_checks
+    from keystead.admin.common import clone_checks, old_data
 
     is_for_production = path[0] in {"host", "init", "join"} and not is_among(command, HOST_COMMANDS_WITH_DATA)
     default = STATE_DIRECTORY if is_for_production else shell_selection.choose_default_directory()
     clone_checks.check_command(command, selection.data or default)
+    if not is_among(command, _COMMANDS_FOR_OLD_DATA):
+        old_data.require_migrated(selection.data or default)
 
 
 def _read_options(root: Any, arguments: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:  # noqa: ANN401

@@ -40,6 +40,8 @@ KEPT_RECEIPTS_DIRECTORY: Final = "kept-receipts"
 """In the coordinator's directory. Backups leave out these copies of complete receipts, which would inflate each one."""
 RECOVERY_COPY_DIRECTORY: Final = Path("before-recovery")
 """Holds the copies of the database that ``keystead repository recover`` saves."""
+MIGRATION_COPY_DIRECTORY: Final = "before-migration"
+"""In the coordinator's directory. Holds the files that a migration has changed, which backups leave out."""
 GROWTH_DIRECTORY: Final = Path("run/growing")
 """Exists while ``keystead host grow`` is unfinished. Until the switch, the host's database server is that command's."""
 SQLITE_FILE: Final = Path("repository.sqlite")
@@ -294,6 +296,12 @@ class DataDirectory(msgspec.Struct, frozen=True):
     def replace_installation_record(self, installation: Installation) -> None:
         """Durably replace the installation record."""
         HostDisk(self.path).write(str(INSTALLATION_FILE), dump(installation).encode())
+
+    def record_format_level(self, level: int) -> None:
+        """Make ``keystead up`` refuse this directory in the versions that cannot read this format level."""
+        installation = self.read_installation()
+        if installation is not None and installation.format_level < level:
+            self.replace_installation_record(msgspec.structs.replace(installation, format_level=level))
 
     def _list_files_left_by_interrupted_setup(self) -> set[str]:
         """Return the names of the files that an interrupted initialization left behind.

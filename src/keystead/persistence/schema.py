@@ -10,7 +10,12 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write
-from keystead.core.format_level import get_first_schema_revision, get_last_schema_revision, get_level_of_schema_revision
+from keystead.core.format_level import (
+    MIN_WRITTEN_FORMAT_LEVEL,
+    get_first_schema_revision,
+    get_last_schema_revision,
+    get_level_of_schema_revision,
+)
 from keystead.errors import OperatorError
 from keystead.persistence.database import Database, Transaction
 
@@ -24,7 +29,6 @@ DELETE FROM alembic_version;
 INSERT INTO alembic_version (version_num) VALUES ('{0}');
 INSERT INTO alembic_version (version_num) VALUES ('{1}');
 """
-"""Version 0.1.0 reads one row only, so the oldest revision comes first."""
 
 
 class SchemaMigration(NamedTuple):
@@ -56,12 +60,14 @@ def require_supported_revision(installed: Sequence[str], known: Sequence[SchemaM
 def list_upgrade_scripts(installed: Sequence[str], known: Sequence[SchemaMigration]) -> list[str]:
     """Return the SQL scripts that upgrade the schema to the newest revision.
 
+    They also raise a format level below ``MIN_WRITTEN_FORMAT_LEVEL`` to it, so no upgraded database has a lower one.
     Raises OperatorError if the schema is too new for this version of Keystead.
     """
     require_supported_revision(installed, known)
     scripts = [revision.script for revision in known if not installed or revision.id > installed[-1]]
-    if installed and scripts:
-        scripts.append(_RECORD_REVISION_RANGE_SQL.format(installed[0], known[-1].id))
+    floor = get_first_schema_revision(MIN_WRITTEN_FORMAT_LEVEL)
+    if installed and (scripts or installed[0] < floor):
+        scripts.append(_RECORD_REVISION_RANGE_SQL.format(max(installed[0], floor), known[-1].id))
     return scripts
 
 

@@ -37,6 +37,7 @@ from keystead.host.data_directory import (
     KEPT_RECEIPTS_DIRECTORY,
     LOG_DIRECTORY,
     LOST_AND_FOUND_DIRECTORY,
+    MIGRATION_COPY_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
     PRUNED_TOKENS_DIRECTORY,
     RECOVERY_COPY_DIRECTORY,
@@ -91,6 +92,9 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
     | {builtin_database.STATE_DIRECTORY.name, builtin_database.PUBLIC_DIRECTORY.name}
 )
 """Files that are recreated at startup, databases and their copies, and regions and objects (backed up separately)."""
+_EXCLUDED_SUBDIRECTORIES: Final = frozenset(
+    {PRUNED_TOKENS_DIRECTORY, KEPT_RECEIPTS_DIRECTORY, MIGRATION_COPY_DIRECTORY, f"{MIGRATION_COPY_DIRECTORY}.new"}
+)
 _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
 """How long to wait for the domain's documents to arrive on a host that has just started."""
@@ -353,7 +357,7 @@ def _read_files(directory: Path) -> dict[Path, bytes]:
     files = {}
     with suppress(FileNotFoundError):
         for parent, subdirectories, names, directory_fd in os.fwalk(directory):
-            subdirectories[:] = set(subdirectories) - {PRUNED_TOKENS_DIRECTORY, KEPT_RECEIPTS_DIRECTORY}
+            subdirectories[:] = set(subdirectories) - _EXCLUDED_SUBDIRECTORIES
             for path in filter(_is_included_file, (Path(parent, name) for name in sorted(names))):
                 with suppress(FileNotFoundError):  # the caller reads again, and so notices any other change
                     files[path.relative_to(directory)] = read_regular_file(path, directory_fd)

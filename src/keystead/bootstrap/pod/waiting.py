@@ -14,7 +14,7 @@ from keystead.errors import PeerUnavailable, RepositoryUnavailable
 from keystead.host import service_names
 from keystead.host.config import pods, schema
 from keystead.host.terminal import print_message
-from keystead.persistence.engines.engine import require_supported_database_schema
+from keystead.persistence.engines.engine import require_migrated_database
 
 T = TypeVar("T")
 _POLL_INTERVAL_SECONDS: Final = 1.0
@@ -56,5 +56,5 @@ def wait_for_schema(configuration: msgspec.Struct) -> None:
         url = configuration.regions[0].repository
         wait_for(
             "the database, whose tables the coordinator creates",
-            lambda: asyncio.run(require_supported_database_schema(url)),
+            lambda: asyncio.run(require_migrated_database(url)),
         )

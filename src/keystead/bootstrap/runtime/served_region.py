@@ -29,7 +29,7 @@ from keystead.persistence.engines.engine import (
     format_display_name,
     open_database,
     open_standbys,
-    require_supported_database_schema,
+    require_migrated_database,
     wait_for_database_address,
 )
 from keystead.persistence.keys import key_reader, key_writer
@@ -170,7 +170,7 @@ async def require_readable_key_repository(repository: str) -> None:
     """Raise OperatorError unless the key repository's database can be read and has a supported schema."""
     await wait_for_database_address(repository)
     try:
-        await require_supported_database_schema(allow_standbys_in_emergency_mode(repository, HostClock()))
+        await require_migrated_database(allow_standbys_in_emergency_mode(repository, HostClock()))
     except RepositoryUnavailable as error:
         raise OperatorError(
             f"cannot read the key repository {format_display_name(repository)}: {error}",

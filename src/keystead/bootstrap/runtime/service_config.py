@@ -16,11 +16,14 @@ import msgspec
 from keystead.bootstrap.runtime.polling import reload_periodically
 from keystead.bootstrap.runtime.trust_anchors import load_pinned_domain
 from keystead.core.domain.state import derive_operator_id
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.errors import FormatError, OperatorError, Refusal, SealError
 from keystead.host.config import other_hosts, schema
+from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.small_files import read_key_file
+from keystead.host.system import HostDisk
 from keystead.identifiers import Region, is_region
-from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE, DomainDirectory, read_data_format_level
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
@@ -49,7 +52,7 @@ def load_operator_identity(key_file: str) -> OperatorIdentity:
 def load_pinned_domains(regions: Sequence[schema.RegionConfiguration]) -> dict[Region, DomainDirectory]:
     """Load each region's cryptographic domain, and verify it against the domain ID in the configuration.
 
-    Raises OperatorError if there is no region, or if a region is repeated or invalid.
+    Raises OperatorError if there is no region, or if a region is repeated, invalid or not migrated yet.
     """
     found = {Region(region.region): load_pinned_domain(region.domain_directory, region.domain) for region in regions}
     if not found or len(found) < len(regions) or not all(map(is_region, found)):
@@ -57,7 +60,20 @@ def load_pinned_domains(regions: Sequence[schema.RegionConfiguration]) -> dict[R
             "the configuration field 'regions' is empty, or has an invalid or repeated name",
             "list each region once, with a name such as us-east-1",
         )
+    for region in regions:
+        _require_migrated(Path(region.domain_directory))
     return found
+
+
+def _require_migrated(domain: Path) -> None:
+    """Raise OperatorError until the coordinator has migrated older data. Without one, the file may be outdated."""
+    has_level = (domain / DATA_FORMAT_LEVEL_FILE).exists() and domain.with_name(COORDINATOR_SERVICE).exists()
+    if has_level and read_data_format_level(HostDisk(domain)) < MIN_WRITTEN_FORMAT_LEVEL:
+        raise OperatorError(
+            "the coordinator has not migrated the data of an older version yet",
+            "start the coordinator of this version, and read its log",
+            is_transient=True,
+        )
 
 
 def parse_tcp_address(text: str) -> tuple[str, int]:

@@ -17,6 +17,7 @@ from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_sig
 from keystead.bootstrap.supervisor.backup_writer import watch_backup_requests
 from keystead.bootstrap.supervisor.children import Supervisor
 from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.core.identities.newer_users import FORGOTTEN_USERS_ADVICE, FORGOTTEN_USERS_PROBLEM, read_notice_record
 from keystead.core.metrics import LOST_DATABASE_WRITES_METRIC
 from keystead.core.ports import Network, Randomness
@@ -26,11 +27,13 @@ from keystead.host.advice import format_command
 from keystead.host.config import supervised
 from keystead.host.config.service_table import SERVICES, select_generated_certificates, select_tls_servers
 from keystead.host.data_directory import (
+    DOMAIN_DIRECTORY,
     LOG_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
     RUN_DIRECTORY,
     DataDirectory,
     RegionDirectory,
+    locate_repository,
 )
 from keystead.host.exit_status import EXIT_STATUSES
 from keystead.host.os_errors import convert_os_error
@@ -413,6 +416,8 @@ async def _start_region(plan: StartupPlan, location: RegionDirectory, supervisor
     served = supervised.RegionSpec(
         location, installation.domain, service_names.read_module_list(location.directory), installation.repository
     )
+    if installation.format_level < MIN_WRITTEN_FORMAT_LEVEL:
+        await _migrate(served)
     for name in served.modules:
         # The modules form a group, so that one that cannot open its state file (which happens after some restores) does
         # not stop the others.
@@ -420,6 +425,18 @@ async def _start_region(plan: StartupPlan, location: RegionDirectory, supervisor
             supervisor.add(replace(spec, group=location.region))
     supervisor.add(supervised.prepare_coordinator(served))
     return served
+
+
+async def _migrate(served: supervised.RegionSpec) -> None:
+    """Migrate a region before any of its services starts. Its coordinator would do that while the others fail."""
+    from keystead.bootstrap.migration import migrate_region  # noqa: PLC0415  # as in _start_region
+
+    directory = served.location.directory
+    names = (service_names.COORDINATOR_SERVICE, *served.modules)
+    coordinator, *modules = (service_names.format_regional_address(served.location, name) for name in names)
+    own = directory / service_names.COORDINATOR_SERVICE
+    await migrate_region(directory / DOMAIN_DIRECTORY, own, locate_repository(directory), coordinator, modules)
+    DataDirectory(directory).record_format_level(MIN_WRITTEN_FORMAT_LEVEL)
 
 
 def format_ready_banner(plan: StartupPlan, credentials: endpoint.RootCredentials | None, seconds: float) -> str:

@@ -10,7 +10,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL, get_level_of_schema_revision
 from keystead.core.ports import Clock
+from keystead.errors import RepositoryUnavailable
 from keystead.persistence.database import Database, Queries
 
 if TYPE_CHECKING:
@@ -161,6 +163,27 @@ async def undo_upgrade(repository: str) -> bool:
     from keystead.persistence.engines import sqlite  # noqa: PLC0415 - as above
 
     return sqlite.undo_upgrade(Path(repository))
+
+
+async def read_format_level(repository: str) -> int | None:
+    """Return the format level of a database of any version; None if it has no schema. Raises RepositoryUnavailable."""
+    if is_postgresql_url(repository):
+        from keystead.persistence.engines import postgresql  # noqa: PLC0415 - as above
+
+        async with postgresql.open_connection(repository, postgresql.SCAN_TIMEOUT_SECONDS) as server:
+            installed = await postgresql.read_installed_revisions(server)
+    else:
+        from keystead.persistence.engines import sqlite  # noqa: PLC0415 - as above
+
+        installed = sqlite.read_revisions_of_file(Path(repository))
+    return get_level_of_schema_revision(installed[0]) if installed else None
+
+
+async def require_migrated_database(repository: str) -> None:
+    """Like ``require_supported_database_schema``, but also raise RepositoryUnavailable if the data is too old."""
+    await require_supported_database_schema(repository)
+    if (await read_format_level(repository) or 0) < MIN_WRITTEN_FORMAT_LEVEL:
+        raise RepositoryUnavailable("the coordinator has not migrated the database yet")
 
 
 async def require_supported_database_schema(repository: str) -> None:

@@ -688,7 +688,8 @@ async def open_connection(url: str, timeout_seconds: float) -> AsyncIterator[Con
         connection.terminate()  # a rollback or a graceful close would wait for a silent server again
 
 
-async def _read_installed_revisions(connection: Connection) -> list[str]:
+async def read_installed_revisions(connection: Connection) -> list[str]:
+    """Return the schema revisions that a database records, oldest first; none if it has no schema."""
     if await connection.fetchval("SELECT to_regclass('alembic_version')") is None:
         return []
     return [revision for (revision,) in await connection.fetch(schema.SELECT_INSTALLED_REVISIONS)]
@@ -722,7 +723,7 @@ async def _change_schema(url: str, scripts_after: Callable[[list[str]], list[str
         try:
             await connection.execute("BEGIN")
             await connection.execute("SELECT pg_advisory_xact_lock($1)", _UPGRADE_LOCK_ID)
-            scripts = scripts_after(await _read_installed_revisions(connection))
+            scripts = scripts_after(await read_installed_revisions(connection))
             for script in scripts:
                 await connection.execute(script)
             await connection.execute("COMMIT")
@@ -739,7 +740,7 @@ async def require_known_revision(url: str) -> None:
     Raises RepositoryUnavailable if it has no schema yet.
     """
     async with open_connection(url, SCAN_TIMEOUT_SECONDS) as connection:
-        installed = await _read_installed_revisions(connection)
+        installed = await read_installed_revisions(connection)
     if not installed:
         raise RepositoryUnavailable("the database has no schema yet")
     schema.require_supported_revision(installed, schema.load_revisions(_ENGINE_NAME))

@@ -211,6 +211,16 @@ def require_known_revision(connection: Connection) -> None:
     schema.require_supported_revision(_read_installed_revisions(connection), schema.load_revisions(_ENGINE_NAME))
 
 
+def read_revisions_of_file(path: Path) -> list[str]:
+    """Return the recorded schema revisions, oldest first; none without a schema. Raises RepositoryUnavailable."""
+    if not path.exists():
+        return []
+    if Path(f"{path}-journal").exists():  # a process was killed in a change, which only a writer can roll back
+        connect_to_write(path).close()
+    with open_read_only(path) as connection:
+        return _read_installed_revisions(connection)
+
+
 def require_unmodified_schema(connection: Connection) -> None:
     """Raise OperatorError unless the schema is exactly one that Keystead's migrations create.
 

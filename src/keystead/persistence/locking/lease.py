@@ -28,6 +28,17 @@ UPDATE leases SET epoch = epoch + 1, holder = ?, renewals = 0 WHERE name = ? AND
 """
 RENEW_LEASE_SQL: Final = "UPDATE leases SET renewals = renewals + 1 WHERE name = ? AND epoch = ?"
 SELECT_LEASE_EPOCH: Final = "SELECT epoch FROM leases WHERE name = ?"
+_SELECT_LEASES: Final = "SELECT name, holder, epoch, renewals FROM leases"
+
+
+async def find_running_holders(shared: database.Queries) -> dict[str, str]:
+    """Return the processes that renew a lease, by the lease's name. That takes several seconds."""
+    before = set(map(tuple, await shared.fetch(_SELECT_LEASES)))
+    if not before:
+        return {}
+    # Long enough for another process to replace a holder that was lost just now.
+    await asyncio.sleep(LEASE_TIMEOUT_SECONDS + 2 * RENEWAL_INTERVAL_SECONDS)
+    return {row[0]: row[1] for row in await shared.fetch(_SELECT_LEASES) if tuple(row) not in before}
 
 
 class LeaseGuardedDatabase(database.Database):

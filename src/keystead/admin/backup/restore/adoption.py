@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
 
 import msgspec
 
@@ -27,9 +26,7 @@ from keystead.identifiers import DomainId
 from keystead.output.result import Remark
 from keystead.persistence.engines import engine, preflight
 from keystead.persistence.engines.database_copy import copy_database
-from keystead.persistence.locking.lease import LEASE_TIMEOUT_SECONDS, RENEWAL_INTERVAL_SECONDS
-
-_SELECT_LEASES: Final = "SELECT holder, name, epoch, renewals FROM leases"
+from keystead.persistence.locking.lease import find_running_holders
 
 
 class Survivor(msgspec.Struct, frozen=True):
@@ -142,9 +139,4 @@ def _find_region(regions: Sequence[Path], url: str) -> Path:
 async def _find_running_services(url: str) -> list[str]:
     """Return the services that renew a lease in the database, as the leading coordinator does every second."""
     async with engine.open_database_context(url) as database:
-        before = set(map(tuple, await database.fetch(_SELECT_LEASES)))
-        if not before:
-            return []
-        # Long enough for another coordinator to replace a leader that was lost just now.
-        await asyncio.sleep(LEASE_TIMEOUT_SECONDS + 2 * RENEWAL_INTERVAL_SECONDS)
-        return sorted({row[0] for row in await database.fetch(_SELECT_LEASES) if tuple(row) not in before})
+        return sorted(set((await find_running_holders(database)).values()))
