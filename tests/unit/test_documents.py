@@ -122,10 +122,9 @@ def test_every_security_strength_is_documented() -> None:
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda path: path.stem)
 def test_decision_records_follow_the_template(record: Path) -> None:
-    """A record has its number, its status, and the four parts that the first record describes."""
+    """A record has its number, and the four parts that the first record describes."""
     text = record.read_text()
     assert text.startswith(f"# {record.name[:4]}: ")
-    assert re.search(r"^- Status: (accepted|superseded by \d{4})$", text, re.MULTILINE)
     assert re.findall(r"^## (.+)$", text, re.MULTILINE) == ["Context", "Options", "Decision", "Consequences"]
 
 

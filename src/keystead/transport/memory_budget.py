@@ -1,4 +1,4 @@
-"""The memory that a listener's connections and requests may use together (``docs/adr/0106``)."""
+"""The memory that a listener's connections and requests may use together (``spec/http.md``)."""
 
 from collections.abc import Callable
 from time import monotonic

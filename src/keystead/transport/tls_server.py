@@ -1,7 +1,8 @@
 """The server's end of a TLS connection, with small buffers.
 
 By default, a client can fill more than 1 MiB of TLS buffers, which the connection's handler never sees. uvloop's sizes
-are compiled in, so this extends the standard library's version of the same code.
+are compiled in, so this extends the standard library's version of the same code. It uses private parts of asyncio, so
+run ``tests/acceptance/attacks/test_memory_floods.py`` on each new Python.
 """
 
 import asyncio

@@ -1,4 +1,7 @@
-"""Charges the storage service's connections and requests to its memory budget (``docs/adr/0106``)."""
+"""Charges the storage service's connections and requests to its memory budget (``spec/http.md``).
+
+This extends private parts of aiohttp. After updating it, run ``tests/acceptance/attacks/test_memory_floods.py``.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
