@@ -9,7 +9,8 @@ import pytest
 from typer.core import TyperArgument, TyperGroup, TyperOption
 
 from keystead import __version__
-from keystead.cli.app import HELP_PANELS, HELP_PANELS_BY_GROUP, build_cli, run_cli
+from keystead.cli.app import build_cli, run_cli
+from keystead.cli.help_layout import HELP_PANELS, HELP_PANELS_BY_GROUP
 from keystead.errors import OperatorError
 from keystead.host.exit_status import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES
 from keystead.host.terminal import ExitStatus
