@@ -5,9 +5,7 @@ from typing import Any, Final, cast
 
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
-from keystead.cli import (
-    host,
-)
+from keystead.cli import host
 from keystead.host.terminal import print_lines
 
 HELP_PANELS: Final[Mapping[str, Mapping[str, str]]] = {

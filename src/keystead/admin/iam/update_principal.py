@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import Final
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -32,6 +32,7 @@ from keystead.host.advice import format_command
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.questions import require_yes
 from keystead.host.terminal import ExitStatus, print_message
+from keystead.services.authentication.credentials import CredentialStore
 
 _VALUES_THAT_CLEAR_EACH_SETTING: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
     {
@@ -44,6 +45,7 @@ _VALUES_THAT_CLEAR_EACH_SETTING: Final[Mapping[str, Mapping[str, object]]] = Map
     }
 )
 """For each argument of ``--remove``, the fields that it clears and their empty values."""
+_OptionsApplier: TypeAlias = Callable[[Identity, IdentityStore], Identity]
 
 
 class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,6 +61,17 @@ class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
     trust: Path | None = None
     max_session_seconds: int | None = None
     removed_fields: tuple[str, ...] = ()
+
+
+class _Replacement(NamedTuple):
+    """What ``put`` would do to the store."""
+
+    stored: IdentityStore
+    before: Identity
+    """The same as ``after`` if the principal is new."""
+    after: Identity
+    identities: principals.Identities
+    """All identities afterwards."""
 
 
 def put_principal(
@@ -81,30 +94,42 @@ def put_principal(
     while True:
         change = IdentityChange(data, "put")
         with change.lock() as credentials:
-            identities = credentials.identities
-            arn = principals.expand_to_arn(identities, name)
-            prefix = principals.get_unique_id_prefix(arn)
-            unique_id = credentials.generate_id(prefix) if prefix else arn.split(":")[4]
-            after = apply_options(Identity(arn, unique_id, created=system.HostClock().now()), credentials.current)
-            changed = principals.put_identity(identities, after)
-            before = next((identity for identity in identities if identity.arn == arn), after)
-            cleared = _list_cleared_settings(before, after)
+            plan = _plan_replacement(credentials, name, apply_options)
+            cleared = _list_cleared_settings(plan.before, plan.after)
             if confirmed or set(cleared) <= set(accepted):
-                credentials.replace_identities(changed)
-                _print_removals(arn, [line for line in list_removals(before, after) if line not in accepted])
-                _explain_remaining_sessions(before, after)
-                for remark in warn_of_similar_names(identities, after):
-                    print_message(remark.text)
-                warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), credentials.current.issuers)
+                credentials.replace_identities(plan.identities)
                 break
-        # The lock is released while the user answers, so the next iteration checks again that nothing else would be
-        # removed.
-        print_message(f"this removes from {arn}:", *cleared)
-        updating = format_command("principal", "update", name)
-        require_yes("Remove these?", yes=confirmed, otherwise=f"to change only some settings, use {updating}")
+        # The lock is released while the user answers, so the next round checks that nothing else would be removed.
+        _confirm_clearing(name, plan.after.arn, cleared)
         accepted = cleared
-    print_identity(principals.find_identity(changed, arn), as_json=as_json)
-    return change.status if any(list_removals(before, after)) else ExitStatus.DONE
+    _print_replacement(plan, accepted, as_json=as_json)
+    return change.status if any(list_removals(plan.before, plan.after)) else ExitStatus.DONE
+
+
+def _plan_replacement(credentials: CredentialStore, name: str, apply_options: _OptionsApplier) -> _Replacement:
+    stored = credentials.current
+    arn = principals.expand_to_arn(credentials.identities, name)
+    prefix = principals.get_unique_id_prefix(arn)
+    unique_id = credentials.generate_id(prefix) if prefix else arn.split(":")[4]
+    after = apply_options(Identity(arn, unique_id, created=system.HostClock().now()), stored)
+    before = next((identity for identity in credentials.identities if identity.arn == arn), after)
+    return _Replacement(stored, before, after, principals.put_identity(credentials.identities, after))
+
+
+def _confirm_clearing(name: str, arn: str, cleared: list[str]) -> None:
+    print_message(f"this removes from {arn}:", *cleared)
+    updating = format_command("principal", "update", name)
+    require_yes("Remove these?", yes=False, otherwise=f"to change only some settings, use {updating}")
+
+
+def _print_replacement(plan: _Replacement, accepted: list[str], *, as_json: bool) -> None:
+    stored, before, after, identities = plan
+    _print_removals(after.arn, [line for line in list_removals(before, after) if line not in accepted])
+    _explain_remaining_sessions(before, after)
+    for remark in warn_of_similar_names(stored.identities, after):
+        print_message(remark.text)
+    warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), stored.issuers)
+    print_identity(principals.find_identity(identities, after.arn), as_json=as_json)
 
 
 def _list_cleared_settings(before: Identity, after: Identity) -> list[str]:
@@ -185,7 +210,7 @@ def _load_policy_for(data: Path, name: str, path: Path, kind: PolicyKind) -> str
     return load_policy(path, kind, _read_stored_policies(data, name, kind))
 
 
-def _prepare_update(data: Path, name: str, options: PrincipalUpdate) -> Callable[[Identity, IdentityStore], Identity]:
+def _prepare_update(data: Path, name: str, options: PrincipalUpdate) -> _OptionsApplier:
     """Read the files that the options name, and return a function that applies the options to an identity."""
     load = partial(_load_policy_for, data, name)
     policies = tuple(load(path, PolicyKind.IDENTITY) for path in options.policies)

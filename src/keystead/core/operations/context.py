@@ -272,6 +272,13 @@ class OperationResult(msgspec.Struct, frozen=True, gc=False):
     error: ServiceError | None = None
     """What the caller gets instead of a response, once ``change`` is stored."""
 
+    def get_ciphertext(self) -> bytes:
+        """Return the ciphertext in the response of an operation that encrypts."""
+        ciphertext: bytes | None = getattr(self.response, "ciphertext_blob", None)
+        if not ciphertext:
+            raise TypeError("the operation has returned no ciphertext")
+        return ciphertext
+
 
 def build_record_after_change(
     context: OperationContext, change: KeyTransaction, before: VerifiedKeyRecord | None = None

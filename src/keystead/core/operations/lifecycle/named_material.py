@@ -272,7 +272,7 @@ def _build_encrypt_result(
     result: OperationResult, metadata: KeyMetadata, change: KeyTransaction | None = None
 ) -> OperationResult:
     response = extension.DesignatedEncryptResponse(
-        ciphertext_blob=getattr(result.response, "ciphertext_blob", b""),
+        ciphertext_blob=result.get_ciphertext(),
         key_id=metadata.arn,
         key_material_id=get_name_and_id_of_material(metadata.newest_version)[0],
     )

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from keystead.core.keys.attachments import decode_tags
 from keystead.core.keys.metadata import BUILT_IN_KEY_STORE_ID, KeyMetadata
-from keystead.core.keys.record import POLICY_ATTACHMENT, TAGS_ATTACHMENT, VerifiedKeyRecord
+from keystead.core.keys.record import POLICY_ATTACHMENT, TAGS_ATTACHMENT, KeyTransaction, VerifiedKeyRecord
 from keystead.core.operations import conditions
 from keystead.core.operations.context import (
     ActionOnResource,
@@ -93,60 +93,82 @@ def rekey(
     The first four arguments are the operations that ReKey runs as its steps, each with its own permissions.
     """
     lookups = identify_keys_needed_by_rekey(request, context.account, context.region).lookups
-    old, new = (
-        next((key for key in keys if key_lookup.reference.refers_to(key)), None)
-        for key_lookup in (lookups[0], lookups[-1])
-    )
+    old, new = _find_key(lookups[0], keys), _find_key(lookups[-1], keys)
+    reencrypt_request = _build_reencrypt_request(request)
     if (
         old is not None
         and new is not None
-        and must_hide_key_existence(reencrypt, context, _build_reencrypt_request(request), (old, new), 1)
+        and must_hide_key_existence(reencrypt, context, reencrypt_request, (old, new), 1)
     ):
         # Treat a key that the caller must not know about as missing. Otherwise the result of the permission check on
         # the old key would reveal that the new key exists.
         new = None
-    release_request = PermissionCheckOnSourceKey(
-        key_id=request.old_key_id,
-        ciphertext_blob=request.ciphertext_blob,
-        encryption_context=request.encryption_context,
-        new_key="" if new is None else new.metadata.arn,
-        is_protected_alike=old is None
-        or _is_new_key_equally_protected(old.metadata, None if new is None else new.metadata),
-    )
+    release_request = _build_release_request(request, old, new)
     if old is None:
         raise release.build_not_found_error(release_request, context.claims, 0, lookups[0].reference)
     # First, so that a caller who may not re-key learns nothing of the new key.
     perform_without_usage_tracking(release, context, release_request, (old,))
-    change, alias = None, lookups[-1].reference
+    change = None
     if new is None:
-        accounts = {old.metadata.account, context.account}
-        if not (isinstance(alias, AliasReference) and is_alias_name(alias.alias) and accounts == {alias.account}):
-            raise reencrypt.build_not_found_error(_build_reencrypt_request(request), context.claims, 1, alias)
-        tags = [
-            shapes.Tag(tag_key=tag.key, tag_value=tag.value) for tag in decode_tags(old.get_attachment(TAGS_ATTACHMENT))
-        ]
-        change = create_key_with_alias(
-            create,
-            check_alias,
-            context,
-            _build_request_to_create_new_key(old.metadata, tags),
-            alias.alias,
-            inherited={POLICY_ATTACHMENT: old.get_attachment(POLICY_ATTACHMENT)},
-            successor_of=old.metadata,
-        )
+        alias = _find_alias_for_successor(context, old, lookups[-1])
+        if alias is None:
+            raise reencrypt.build_not_found_error(reencrypt_request, context.claims, 1, lookups[-1].reference)
+        change = _create_successor(create, check_alias, context, old, alias)
         new = build_record_after_change(context, change)
     # Only now, because a key that the request creates had no ARN before.
     if release_request.is_protected_alike and _has_less_protected_arn(context, request, old, new):
         perform_without_usage_tracking(release, context, replace(release_request, is_protected_alike=False), (old,))
     if change is not None:
         _require_access_to_inherited_settings(context, old, new)
-    result = perform_without_usage_tracking(reencrypt, context, _build_reencrypt_request(request), (old, new))
+    result = perform_without_usage_tracking(reencrypt, context, reencrypt_request, (old, new))
     response = extension.ReKeyResponse(
-        ciphertext_blob=getattr(result.response, "ciphertext_blob", b""),
-        old_key_id=old.metadata.arn,
-        new_key_id=new.metadata.arn,
+        ciphertext_blob=result.get_ciphertext(), old_key_id=old.metadata.arn, new_key_id=new.metadata.arn
     )
     return OperationResult(response, change, old_versions=result.old_versions)
+
+
+def _find_key(lookup: KeyLookup, keys: tuple[VerifiedKeyRecord, ...]) -> VerifiedKeyRecord | None:
+    return next((key for key in keys if lookup.reference.refers_to(key)), None)
+
+
+def _build_release_request(
+    request: extension.ReKeyRequest, old: VerifiedKeyRecord | None, new: VerifiedKeyRecord | None
+) -> PermissionCheckOnSourceKey:
+    """Build the check whether the caller may move data from the old key to the new one, which may not exist yet."""
+    successor = None if new is None else new.metadata
+    return PermissionCheckOnSourceKey(
+        key_id=request.old_key_id,
+        ciphertext_blob=request.ciphertext_blob,
+        encryption_context=request.encryption_context,
+        new_key="" if successor is None else successor.arn,
+        is_protected_alike=old is None or _is_new_key_equally_protected(old.metadata, successor),
+    )
+
+
+def _find_alias_for_successor(context: OperationContext, old: VerifiedKeyRecord, missing: KeyLookup) -> str | None:
+    """Return the alias under which ReKey may create a missing key: only in the caller's account, with the old key."""
+    name = missing.reference
+    accounts = {old.metadata.account, context.account}
+    if isinstance(name, AliasReference) and is_alias_name(name.alias) and accounts == {name.account}:
+        return name.alias
+    return None
+
+
+def _create_successor(
+    create: Operation, check_alias: Operation, context: OperationContext, old: VerifiedKeyRecord, alias: str
+) -> KeyTransaction:
+    """Create a key with the old key's policy and tags."""
+    old_tags = decode_tags(old.get_attachment(TAGS_ATTACHMENT))
+    tags = [shapes.Tag(tag_key=tag.key, tag_value=tag.value) for tag in old_tags]
+    return create_key_with_alias(
+        create,
+        check_alias,
+        context,
+        _build_request_to_create_new_key(old.metadata, tags),
+        alias,
+        inherited={POLICY_ATTACHMENT: old.get_attachment(POLICY_ATTACHMENT)},
+        successor_of=old.metadata,
+    )
 
 
 def rekey_and_record_last_use(
