@@ -32,7 +32,7 @@ _FILES_PER_LISTING_PAGE: Final = 1000
 _MAX_SKIPPED_FILES: Final = 2**24
 """Over 30 years of one file per minute."""
 _INCOMPLETE_LAST_BLOCK_MESSAGE: Final = (
-    "what follows was changed, or the module died while it wrote it and has done nothing since"
+    "what follows was changed, or its writer crashed during a write and has recorded nothing since"
 )
 
 ReadAuditFile: TypeAlias = Callable[[int], bytes]
@@ -136,7 +136,7 @@ class StoredTrail:
     def problem(self) -> str:
         """The first fault that nobody has acknowledged; empty if there is none."""
         if self._has_wrong_signer:
-            return "signed by another process than the domain lists"
+            return "signed by a key that the domain does not list for this trail"
         known = self.acknowledged
         faults = [text for digest, text in self.lost_digests.items() if digest not in known.lost_digests]
         if self.verdicts is None:
@@ -152,7 +152,7 @@ class StoredTrail:
                 return description
         if not gap.first:
             return "missing, although the archive has older files of its writer"
-        return f"broken in part {gap.first}: files were removed, truncated or replaced"
+        return f"broken in file {gap.first}: files were removed, truncated or replaced"
 
     @property
     def broken_files(self) -> tuple[breaks.FileRange, ...]:
@@ -280,7 +280,7 @@ class StoredTrail:
         previous, self._last_part = self._last_part, number
         if previous and number > previous + 1:
             first = previous if self.reader.trailing_bytes and not self.reader.is_torn else previous + 1
-            self._add_break(first, number - 1, f"part {number} follows part {previous}: others are missing")
+            self._add_break(first, number - 1, f"file {number} follows file {previous}: others are missing")
         try:
             content = read(-1)
             self._compare_header(number, content)
@@ -302,9 +302,9 @@ class StoredTrail:
         """Raise Refusal if a file is in the wrong place, and add a break if the previous file does not lead to it."""
         header = read_header(content)
         if (self.reader.module or self.extent.author) not in (b"", derive_writer_id(header)):
-            raise TrailBroken("the part is of another module's audit trail")
+            raise TrailBroken("the file is of another module's audit trail")
         if header.part != number:
-            raise TrailBroken(f"the file of part {number} contains part {header.part}")
+            raise TrailBroken(f"file {number} is a copy of file {header.part}")
         if number == self.first_part:
             self._first_header = header
         try:
@@ -326,7 +326,7 @@ class StoredTrail:
         # No later signature covers the records before a break, so anyone could have written the unsigned ones.
         if self._first_unsigned_part and self.reader.signed < self.reader.uses:
             first = min(first, self._first_unsigned_part)
-        place = f"part {part or self.reader.part or self.first_part} after use {self.reader.uses}"
+        place = f"file {part or self.reader.part or self.first_part} after record {self.reader.uses}"
         self._breaks.append(Break(first, last, f"broken in {place}: {reason}"))
         self._first_unsigned_part = 0
         self.reader.skip_break()

@@ -83,16 +83,6 @@ _MIN_FORMAT_LEVEL_FOR_EMPTY_EXTENTS: Final = 12
 """Below it, a module of an earlier version may run, which records nothing until its first request."""
 _DATE_PATTERN: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _ACCESS_KEY_PATTERN: Final = re.compile("A[KS]IA[A-Z0-9]{16}")
-_PLAIN_WORDING_BY_PATTERN: Final = {
-    r"cut off: .* use (\d+)": r"truncated: the identity store refers to record \1, which is missing",
-    r"the file of part (\d+) contains part": r"file \1 is a copy of file",
-    "does not go on where": "does not continue where",
-    "another process than the domain lists": "a key that the domain does not list for this trail",
-    "the module died while it wrote it and has done": "its writer crashed during a write and has recorded",
-    r"\bpart\b": "file",
-    r"\buse(s?)\b": r"record\1",
-}
-"""Programs may match ``trouble`` in the JSON output, so only the text for people has the terms of the manual."""
 
 
 def find_trails(
@@ -820,7 +810,8 @@ def _check_not_truncated(
         matching[-1].lacks_newest_records = True
         return
     if matching:
-        matching[0].lost_digests[end.digest] = f"cut off: the register of users knows its use {end.events}"
+        description = f"truncated: the identity store refers to record {end.events}, which is missing"
+        matching[0].lost_digests[end.digest] = description
     else:
         terminal.print_message(
             f"this host was restored at {format_time(restore.time)}, and began new audit trails",
@@ -878,7 +869,7 @@ def _format_summary(trail: StoredTrail) -> Iterator[str]:
         if not any(gap.first <= last and first <= gap.last for gap in trail.gaps):
             yield f"  break  {_format_number_range('file', first, last)} missing or damaged, acknowledged"
     for description in trail.lost_digests.values():
-        yield f"  break  {_reword_problem(description)}"
+        yield f"  break  {description}"
 
 
 def _format_verified_files(trail: StoredTrail) -> Iterator[str]:
@@ -907,14 +898,8 @@ def _format_number_range(kind: str, first: int, last: int) -> str:
     return f"{kind}s {first} to {last}" if first < last else f"no {kind}"
 
 
-def _reword_problem(problem: str) -> str:
-    for pattern, wording in _PLAIN_WORDING_BY_PATTERN.items():
-        problem = re.sub(pattern, wording, problem)
-    return problem
-
-
 def _describe_problem(trail: StoredTrail) -> str:
-    return f"the audit trail of {trail.name} is {_reword_problem(trail.problem)}"
+    return f"the audit trail of {trail.name} is {trail.problem}"
 
 
 def require_intact_trails(trails: Sequence[StoredTrail], options: Sequence[object] | None = None) -> None:

@@ -203,7 +203,7 @@ _codec: Final[StrictCodec[Block]] = StrictCodec(Block, "a block of an audit trai
 ENCODED_CHECKPOINT_PREFIX: Final = _codec.encode(HashChainCheckpoint(0, {}))[:-2]
 """The first bytes of every encoded HashChainCheckpoint."""
 ACCOUNT_RECORDS_CODEC: Final[StrictCodec[AuditRecordsForAccount]] = StrictCodec(
-    AuditRecordsForAccount, "an account's uses"
+    AuditRecordsForAccount, "an account's records"
 )
 
 

@@ -64,7 +64,7 @@ def iter_entries(author: Author, block: blocks.RecordBlock | blocks.AuditRecords
             account_number = 0 if before is None else before + position
             yield AuditEntry(0, block.time, author, standings[use.claims_index], keys, use, account_number)
     except IndexError:
-        raise FormatError("a use in an audit trail names what its block does not have") from None
+        raise FormatError("a record in an audit trail names what its block does not have") from None
 
 
 def build_block_of_entry(entry: AuditEntry) -> blocks.RecordBlock:
@@ -178,7 +178,7 @@ class TrailReader:
         module = derive_writer_id(header)
         # Detects a file that was replaced by one signed with another key.
         if self.module not in (None, module):
-            raise TrailBroken("the part is of another module's audit trail")
+            raise TrailBroken("the file is of another module's audit trail")
         self.require_continuation(header)
         self._has_previous_file = True
         self.module, self.version, self.part, self.uses = module, header.version, header.part, header.uses
@@ -192,20 +192,22 @@ class TrailReader:
             return
         # Detects deleted or reordered files.
         if header.part != self.part + 1:
-            raise TrailBroken(f"part {header.part} follows part {self.part}: others are missing")
+            raise TrailBroken(f"file {header.part} follows file {self.part}: others are missing")
         # Detects a previous file that was truncated or rewritten.
         if (header.previous, header.uses) != (self.digest, self.uses):
-            raise TrailBroken(f"part {header.part} does not go on where part {self.part} ends: something was changed")
+            raise TrailBroken(
+                f"file {header.part} does not continue where file {self.part} ends: something was changed"
+            )
         # A crash tears one block at most. Anything longer is an edit that hides the blocks after it.
         if self.trailing_bytes and not self.is_torn:
-            raise TrailBroken(f"part {self.part} ends with more than an unfinished block: something was changed")
+            raise TrailBroken(f"file {self.part} ends with more than an unfinished block: something was changed")
 
     def _read_block_entries(self, block: blocks.Block, header: blocks.Header, author: Author) -> Iterator[AuditEntry]:
         """Yield the entries of a block, if any; raises FormatError if the block is not valid at this position."""
         is_by_account = header.version > 1
         match block:
             case blocks.ModuleAuditFileHeader() | blocks.ServiceAuditFileHeader():
-                raise FormatError("a part of an audit trail begins once")
+                raise FormatError("a file of an audit trail begins once")
             case blocks.SignatureBlock():
                 # Anyone can recompute the hash chain after an edit, but only the author can sign its digest.
                 _verify_signature(header, self.digest, block.signature)
@@ -223,7 +225,7 @@ class TrailReader:
                     entry.use.id: entry for change in block.unconfirmed for entry in iter_entries(author, change)
                 }
             case _:
-                raise FormatError("a part of an audit trail has a block of another version")
+                raise FormatError("a file of an audit trail has a block of another version")
 
     def _read_account_records(self, author: Author, encoded: bytes) -> Iterator[AuditEntry]:
         """Yield the audit entries for requests by this account's own principals.
@@ -237,7 +239,7 @@ class TrailReader:
         )
         # A gap in an account's chain would hide events from that account's lookups.
         if records.before != before:
-            raise FormatError("an audit trail does not continue the uses of an account")
+            raise FormatError("an audit trail does not continue the records of an account")
         yield from self._assign_sequence_numbers(
             entry for entry in iter_entries(author, records) if entry.standing.account == records.account
         )
@@ -262,7 +264,7 @@ class TrailReader:
     def _load_checkpoint(self, block: blocks.HashChainCheckpoint) -> None:
         """Store where each account's hash chain ends; raises FormatError if that contradicts the blocks read so far."""
         if self.has_all_accounts and (self.accounts, self.since) != (block.ends, block.since):
-            raise FormatError("an audit trail does not say where the uses of its accounts end")
+            raise FormatError("an audit trail does not say where the records of its accounts end")
         self.accounts, self.has_all_accounts, self.since = dict(block.ends), True, block.since
 
 
@@ -302,7 +304,7 @@ def _read_first_block(part: Buffer, own: Mac | None = None) -> tuple[blocks.Head
     """Return an audit file's header, with the header's digest and end offset; raises FormatError, SignatureError."""
     found = blocks.read_block(memoryview(part), 0, blocks.INITIAL_CHAIN_DIGEST, own)
     if found is None or not isinstance(found[0], blocks.Header):
-        raise FormatError("not a part of an audit trail")
+        raise FormatError("not a file of an audit trail")
     return found[0], found[1], found[2]
 
 

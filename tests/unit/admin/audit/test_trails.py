@@ -686,10 +686,10 @@ def test_a_search_of_a_pruned_archive_names_each_writer_once(data, archive, caps
     assert "in the audit trails of module-1, module-2\n" in messages
 
 
-def test_the_json_output_keeps_its_released_wording(data, capsys) -> None:
+def test_the_json_output_has_the_words_that_people_read(data, capsys) -> None:
     remove_middle_file(data / "module-1/audit")
     assert run_cli(["audit", "verify", "--json", "--data", str(data)]) == ExitStatus.FAILED
-    assert json.loads(capsys.readouterr().out)[0]["trouble"].startswith("broken in part 1 after use 2")
+    assert json.loads(capsys.readouterr().out)[0]["trouble"].startswith("broken in file 1 after record 2")
 
 
 SEARCHES = pytest.mark.parametrize("command", [("audit", "show"), ("usage",), ("usage", "--json")])

@@ -115,7 +115,7 @@ def test_complete_blocks_after_the_last_digest_are_refused(log: MemoryLog) -> No
     assert [entry.number for entry in reader.read(log.read(1))] == [1, 2]
     assert reader.trailing_bytes
     assert not reader.is_torn
-    with pytest.raises(TrailBroken, match="part 1 ends with more than an unfinished block"):
+    with pytest.raises(TrailBroken, match="file 1 ends with more than an unfinished block"):
         list(reader.read(log.read(2)))
 
 
@@ -146,7 +146,7 @@ def test_invalid_blocks_are_refused(block: ModuleAuditFileHeader | RecordBlock, 
 def test_an_audit_file_must_begin_with_a_header() -> None:
     """It identifies the module."""
     for part in (b"", encode_block(make_audit_block(1), INITIAL_CHAIN_DIGEST, AUDIT_TRAIL_MAC)[0]):
-        with pytest.raises(FormatError, match="not a part"):
+        with pytest.raises(FormatError, match="not a file"):
             list(TrailReader().read(part))
 
 

@@ -423,7 +423,7 @@ def test_a_file_does_not_continue_another_history_with_as_many_records(world: Wo
 
 def test_a_missing_audit_file_is_named(world: World) -> None:
     reader = verify_audit_file(world.module.host.log.read(1))
-    with pytest.raises(TrailBroken, match="part 3 follows part 1"):
+    with pytest.raises(TrailBroken, match="file 3 follows file 1"):
         list(reader.read(world.module.host.log.read(3)))
 
 
