@@ -262,8 +262,8 @@ def show(
 def check_policies(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
     """List the parts of policies that can never match a request. The exit status is 6 if there are any.
 
-    Also lists statements that Keystead evaluated differently before 0.4, and those that allow less because they expect
-    a bucket as the encryption context. These do not affect the exit status.
+    Also lists statements that allow less because they expect a bucket as the encryption context. These do not affect
+    the exit status.
     """
     from keystead.admin.iam.principals import check_stored_policies
 

@@ -8,14 +8,10 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from msgspec.structs import replace
-
 from keystead.core.identities import trust
 from keystead.core.identities.issuers import Issuers
 from keystead.core.identities.operations.table import OPERATIONS as IDENTITY_OPERATIONS
 from keystead.core.identities.policy_validation import find_token_claims
-from keystead.core.identities.web_trust import list_providers
-from keystead.core.objects.access import ALL_BUCKETS_ARN
 from keystead.core.objects.conditions import (
     CONDITION_KEY_SOURCES,
     ConditionValueSource,
@@ -24,14 +20,13 @@ from keystead.core.objects.conditions import (
 )
 from keystead.core.objects.policy_validation import find_arns_that_never_match, find_inapplicable_actions
 from keystead.core.policy.budget import PolicyEvaluationBudget
-from keystead.core.policy.compiled import covers_action
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.conditions import Condition
 from keystead.core.policy.document import Effect, PolicyDocument, PolicyKind, Statement
 from keystead.core.policy.enforceability import BUCKET_ARN_PATTERN, OBJECT_CONTEXT_CONDITION_KEY, needs_condition_key
 from keystead.core.policy.evaluation import ACTIONS_EXEMPT_FROM_KEY_POLICIES
 from keystead.core.policy.known_keys import FEDERATED_PROVIDER_KEY, is_known_condition_key
-from keystead.core.policy.operators import OPERATORS, compile_resource_pattern
+from keystead.core.policy.operators import OPERATORS
 from keystead.core.policy.patterns import compile_matcher, parse_pattern
 from keystead.core.policy.targets import TARGETS_BY_ACTION
 from keystead.identifiers import is_key_id
@@ -129,47 +124,6 @@ def _list_buckets_without_objects(condition: Condition) -> list[str]:
         return buckets
     prefixes = tuple(value.removesuffix("*") for value in condition.values if value.endswith("*"))
     return [bucket for bucket in buckets if not f"{bucket}/".startswith(prefixes)]
-
-
-def describe_evaluation_changes(document: PolicyDocument) -> Iterator[str]:
-    """Yield a sentence for each statement that versions before 0.4 evaluated differently."""
-    for number, statement in enumerate(document.statements, 1):
-        name = f"{statement.effect.value} statement {statement.sid or number}"
-        if document.kind is PolicyKind.TRUST:
-            yield from _describe_trust_changes(replace(document, statements=(statement,)), name)
-        elif _has_resource_matching_all_buckets(statement) and covers_action(
-            statement, "s3:ListAllMyBuckets", PolicyEvaluationBudget()
-        ):
-            applies = "no longer applies" if statement.resources and statement.resources.negated else "now applies"
-            yield f"changed in 0.4: {name} {applies} to s3:ListAllMyBuckets, whose resource is {ALL_BUCKETS_ARN}"
-
-
-def _describe_trust_changes(document: PolicyDocument, name: str) -> Iterator[str]:
-    """Yield a note for each way in which Keystead 0.4 changed the meaning of this one-statement trust policy."""
-    (statement,) = document.statements
-    for provider in list_providers(statement):
-        claims = [
-            key.removeprefix(f"{provider.lower()}:")
-            for key in list_policy_condition_keys(document)
-            if key.startswith(provider.lower())
-        ]
-        for claim in claims:
-            if "." in claim or "/" in claim:
-                yield f"changed in 0.4: {name} of the trust policy now finds {claim} among nested claims too"
-    listed = statement.principals.names if statement.principals else ()
-    if statement.effect is Effect.DENY and any(text.startswith("Federated ") and ":" not in text for text in listed):
-        yield f"changed in 0.4: {name} of the trust policy now applies to the provider that it names by domain name"
-
-
-def _has_resource_matching_all_buckets(statement: Statement) -> bool:
-    """Return whether a statement's resources match the ARN against which s3:ListAllMyBuckets is authorized.
-
-    Returns False if one of the resources is a plain ``*``.
-    """
-    texts = statement.resources.texts if statement.resources else ()
-    return "*" not in texts and any(
-        compile_resource_pattern(text, variables=False)(ALL_BUCKETS_ARN, {}, PolicyEvaluationBudget()) for text in texts
-    )
 
 
 def _describe_ineffective_denies(statement: Statement) -> Iterator[str]:

@@ -17,7 +17,6 @@ from keystead.admin.common.identity_store import build_unreadable_store_error, o
 from keystead.admin.iam.other_hosts import warn_of_hosts_without_change
 from keystead.admin.iam.policy_review import (
     describe_bucket_contexts,
-    describe_evaluation_changes,
     describe_misplaced_claims,
     find_policy_problems,
 )
@@ -312,9 +311,7 @@ def _indent_policy(text: str) -> list[str]:
 def check_stored_policies(data: Path, *, as_json: bool) -> int:
     """Print warnings about the stored policies, and return the exit status: 6 (``WAITING``) if there are any.
 
-    Also lists statements that earlier versions of Keystead evaluated differently. Those statements do not count as
-    warnings, because the new behavior is usually what the policy's author meant. Neither does a bucket's ARN as the
-    encryption context, where that only narrows access.
+    A bucket's ARN as the encryption context is listed, but does not count where it only narrows access.
     """
     findings: dict[str, list[str]] = {}
     has_problems = False
@@ -325,11 +322,10 @@ def check_stored_policies(data: Path, *, as_json: bool) -> int:
         problems += trust_problems.get(arn, ())
         for document in documents:
             problems += describe_misplaced_claims(document, stored.issuers)
-        changes = [change for document in documents for change in describe_evaluation_changes(document)]
         harmless = {text for document in documents for text in describe_bucket_contexts(document, only_harmless=True)}
         has_problems = has_problems or not harmless.issuperset(problems)
-        if problems or changes:
-            findings[arn] = list(dict.fromkeys([*problems, *changes]))
+        if problems:
+            findings[arn] = list(dict.fromkeys(problems))
     if as_json:
         print_json(findings)
     else:
