@@ -1,8 +1,8 @@
 """The codes by which programs tell failures apart, so that rewording a message never changes what they do.
 
-This is the only file that reads Keystead's own sentences. It does so for senders that have no codes: services of
-version 0.9, the files that they wrote, and messages whose strict format has no room for one. Commands of 0.9 read the
-same sentences from today's services, so ``tests/unit/core/test_failures.py`` keeps them in place.
+This is the only file that reads Keystead's own sentences. It does so for files that were stored without a code, and for
+the four messages that version 0.11 sends without one. That version reads the same four sentences from today's services,
+so ``tests/unit/core/test_failures.py`` keeps them in place.
 """
 
 import errno
@@ -47,27 +47,23 @@ class Failure(msgspec.Struct, frozen=True):
 
 CURE_SEPARATOR: Final = "; next: "
 """Precedes what an operator has to do about an obstacle of a rotation. An obstacle without it ends by itself."""
-_PATTERNS_BY_CODE: Final = {
-    FailureCode.TARGET_MISSING: rf"^\[Errno {errno.ENOENT}\]",
-    FailureCode.TARGET_FULL: rf"^\[Errno ({errno.ENOSPC}|{errno.EDQUOT})\]",
-    FailureCode.BUCKET_VERSIONED: r"^the bucket has versioning\b",
-    FailureCode.DATABASE_LACKS_CHANGES: r"\brepository losses\b",
-    FailureCode.RECOVERY_KEYS_CHANGING: r"^a change of the recovery keys is unfinished\b",
-    FailureCode.USERS_MISSING: r"^this host has no users\b",
-    FailureCode.USERS_OUTDATED: r"^another host serves with newer users\b|This host lacks recent changes to identities",
-    FailureCode.CUT_OFF: r"[Tt]his host reaches neither the database's primary\b",
-    FailureCode.TRAIL_UNWRITABLE: r"The request was not executed, because the audit trail cannot be written\.",
-    FailureCode.DROP_NEEDS_BACKUP: r"^there is no backup that was begun after the last rewrap\b",
-    FailureCode.MODULES: r"^not working: .*\bmodules\b",
-    FailureCode.AUTHENTICATION: r"^not working: .*\bauthentication\b",
-    FailureCode.REPOSITORY: r"^not working: .*\brepository\b",
-    FailureCode.CLOCK: r"^not working: .*\bclock\b",
+_CODE_BY_STORED_PATTERN: Final = {
+    rf"^\[Errno {errno.ENOENT}\]": FailureCode.TARGET_MISSING,
+    rf"^\[Errno ({errno.ENOSPC}|{errno.EDQUOT})\]": FailureCode.TARGET_FULL,
+    r"^the bucket has versioning\b": FailureCode.BUCKET_VERSIONED,
+    r"\brepository losses\b": FailureCode.DATABASE_LACKS_CHANGES,
+}
+_CODE_BY_SENT_PHRASE: Final = {
+    "This host lacks recent changes to identities": FailureCode.USERS_OUTDATED,
+    "This host reaches neither the database's primary": FailureCode.CUT_OFF,
+    "The request was not executed, because the audit trail cannot be written.": FailureCode.TRAIL_UNWRITABLE,
+    "there is no backup that was begun after the last rewrap": FailureCode.DROP_NEEDS_BACKUP,
 }
 
 
 def translate_sentence(text: str) -> list[FailureCode]:
-    """Return the codes of a message that came without any."""
-    return [code for code, pattern in _PATTERNS_BY_CODE.items() if re.search(pattern, text)]
+    """Return the codes of a message that another service has sent without any."""
+    return [code for phrase, code in _CODE_BY_SENT_PHRASE.items() if phrase in text]
 
 
 def split_obstacle(obstacle: str) -> tuple[str, str | None]:
@@ -85,8 +81,10 @@ def parse_code(name: str) -> FailureCode:
 
 def parse_failure(text: str, code: str) -> Failure:
     """Return a stored failure. ``code`` is empty if its writer knew no codes."""
-    codes = [parse_code(code)] if code else translate_sentence(text)
-    return Failure(text, codes[0] if codes else FailureCode.OTHER)
+    if code:
+        return Failure(text, parse_code(code))
+    matching = (known for pattern, known in _CODE_BY_STORED_PATTERN.items() if re.search(pattern, text))
+    return Failure(text, next(matching, FailureCode.OTHER))
 
 
 def classify_backup_error(error: Exception) -> FailureCode:

@@ -3,60 +3,47 @@ import os
 
 import pytest
 
-from keystead.admin.backup.pods.keys import UNFINISHED_CHANGE
-from keystead.backup.target.full_store import VERSIONING_REASON
 from keystead.core.domain_key_rotation.rotation import MISSING_BACKUP_REASON
 from keystead.core.failures import FailureCode, classify_backup_error, parse_failure, translate_sentence
-from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM, OUTDATED_STORE_PROBLEM
-from keystead.core.protocols.authentication import UNWRITABLE_TRAIL_MESSAGE
-from keystead.core.protocols.monitoring import REPORT_CODEC, MonitoringReport, build_report
-from keystead.services.frontend.health import FrontEndHealth
+from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
+from keystead.core.protocols.authentication import (
+    CUT_OFF_MESSAGE,
+    OUTDATED_STORE_MESSAGE,
+    UNWRITABLE_TRAIL_MESSAGE,
+    IdentityResponse,
+)
+from keystead.core.protocols.aws_query.rendering import render_error
+from keystead.core.protocols.monitoring import REPORT_CODEC, build_report
+from keystead.transport.clients.identity_client import list_refusal_codes
 
 
 @pytest.mark.parametrize(
-    ("today", "released", "code"),
+    ("today", "matched", "code"),
     [
-        (
-            VERSIONING_REASON,
-            "the bucket has versioning, so it needs a lifecycle rule that expires noncurrent versions",
-            FailureCode.BUCKET_VERSIONED,
-        ),
-        (
-            UNFINISHED_CHANGE,
-            "a change of the recovery keys is unfinished: keep all of them, and repeat that command",
-            FailureCode.RECOVERY_KEYS_CHANGING,
-        ),
-        (
-            MISSING_STORE_PROBLEM,
-            "this host has no users, because no other host has sent it the identity store",
-            FailureCode.USERS_MISSING,
-        ),
-        (
-            MISSING_BACKUP_REASON,
-            "there is no backup that was begun after the last rewrap and does not need the old domain keys",
-            FailureCode.DROP_NEEDS_BACKUP,
-        ),
+        (MISSING_BACKUP_REASON, "there is no backup that was begun after the last rewrap", "drop-needs-backup"),
+        (OUTDATED_STORE_MESSAGE, "This host lacks recent changes to identities", "users-outdated"),
+        (CUT_OFF_MESSAGE, "This host reaches neither the database's primary", "cut-off"),
         (
             UNWRITABLE_TRAIL_MESSAGE,
-            (
-                "The request was not executed, because the audit trail cannot be written. "
-                "Ask the operator to check the disk space with keystead status."
-            ),
-            FailureCode.TRAIL_UNWRITABLE,
+            "The request was not executed, because the audit trail cannot be written.",
+            "trail-unwritable",
         ),
     ],
 )
-def test_the_sentences_that_version_0_9_matches_stay_and_are_translated(today, released, code):
-    assert today == released
-    assert translate_sentence(released) == [code]
+def test_the_sentences_that_version_0_11_matches_stay_and_are_translated(today, matched, code):
+    assert today.startswith(matched)
+    assert translate_sentence(today) == [code]
 
 
-def test_the_report_of_a_process_without_codes_is_translated():
-    health = FrontEndHealth(modules=False, authentication=True, repository=False, clock=False, primary=False)
-    assert health.problem == "not working: modules, repository, clock"
-    assert MonitoringReport(health.problem, ()).list_problem_codes() == health.failures
-    assert MonitoringReport(OUTDATED_STORE_PROBLEM, ()).list_problem_codes() == [FailureCode.USERS_OUTDATED]
-    assert MonitoringReport("", ()).list_problem_codes() == []
+@pytest.mark.parametrize(("message", "reason"), [(CUT_OFF_MESSAGE, ""), (OUTDATED_STORE_MESSAGE, "cut-off")])
+def test_the_sentence_of_an_identity_error_counts_only_without_a_code(message, reason):
+    body = render_error("sts", "ServiceUnavailable", message, "id", reason)
+    assert list_refusal_codes(IdentityResponse(1, 503, bytes(16), body)) == [FailureCode.CUT_OFF]
+
+
+def test_a_stored_refusal_of_a_versioned_bucket_gets_its_code():
+    stored = "the bucket has versioning, so it needs a lifecycle rule that expires noncurrent versions"
+    assert parse_failure(stored, "").code is FailureCode.BUCKET_VERSIONED
 
 
 @pytest.mark.parametrize("number", [errno.ENOENT, errno.ENOSPC, errno.EDQUOT, errno.EACCES])

@@ -7,7 +7,7 @@ from keystead.admin.erasure.survey import Erasure
 from keystead.core.domain.quorum import RequestKind, require_quorum
 from keystead.core.domain.state import DomainState
 from keystead.core.domain_key_rotation.rotation import FINAL_STAGES, RotationStage
-from keystead.core.failures import FailureCode, translate_sentence
+from keystead.core.failures import FailureCode
 from keystead.core.protocols.coordination import RotationStatus
 from keystead.errors import QuorumNotMet
 from keystead.identifiers import DomainKeyId, OperatorId
@@ -32,7 +32,7 @@ def choose_step(status: RotationStatus) -> Step:
         Step.RESUME: status.paused,
         Step.REPAIR: status.trouble,
         Step.WAIT: RotationStage[status.stage.upper()] is not RotationStage.RETIRED,
-        Step.BACK_UP: any(FailureCode.DROP_NEEDS_BACKUP in translate_sentence(text) for text in status.obstacles),
+        Step.BACK_UP: FailureCode.DROP_NEEDS_BACKUP in status.list_obstacle_codes(),
         Step.DROP: not status.obstacles,
     }
     return next((step for step, is_next in applies.items() if is_next), Step.WAIT)

@@ -7,7 +7,7 @@ import msgspec
 
 from keystead.core.common_metrics import Metric, Sample
 from keystead.core.encoding import StrictCodec
-from keystead.core.failures import FailureCode, parse_code, translate_sentence
+from keystead.core.failures import FailureCode, parse_code
 
 _MAX_TIMESTAMP_SECONDS: Final = 2**43
 """Larger values, including infinity, are not valid timestamps."""
@@ -27,7 +27,7 @@ class MonitoringReport(msgspec.Struct, frozen=True, array_like=True, tag=1):
         if not self.problem:
             return []
         names = [name for sample in self.samples if sample.metric == _PROBLEM_CODE_SAMPLE for name in sample.labels]
-        return list(map(parse_code, names)) or translate_sentence(self.problem)
+        return list(map(parse_code, names))
 
     def get_timestamp(self, metric: Metric) -> float | None:
         """Return a metric's value in seconds since the Unix epoch; None if it is missing or not a valid timestamp."""

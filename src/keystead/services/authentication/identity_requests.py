@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 from msgspec.structs import replace
 
 from keystead.core.audit.identity_events import IdentityAuditEvent
+from keystead.core.failures import FailureCode
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.identities.last_used import LastUseTracker
 from keystead.core.identities.operations import table
@@ -99,6 +100,14 @@ _USER_AGENT_POSITION_IN_HEADERS: Final = -1
 """The position of the User-Agent value among the headers that signature verification extracts."""
 
 
+class _StoreMayBeOutdated(ServiceError):
+    """This host refuses a request that another host may serve."""
+
+    def __init__(self, message: str, reason: FailureCode) -> None:
+        super().__init__("ServiceUnavailable", message)
+        self.reason = reason
+
+
 class IdentityRequestHandler:
     """Handles STS and IAM requests. Owned by one event loop; changes run one at a time on a worker thread."""
 
@@ -157,6 +166,7 @@ class IdentityRequestHandler:
             raise FormatError("the digest does not match the request body")
         request_id = self._request_ids.generate()
         text_id, service = format_request_id(request_id).decode(), decoding.STS_SERVICE_NAME
+        reason = ""
         try:
             form = decoding.decode(request.body or request.signed.query)
             service = form.service
@@ -173,26 +183,28 @@ class IdentityRequestHandler:
             quota_charge.count_response_bytes(len(body))
             self.verdict_counts[AUTHENTIC_VERDICT] += 1
             return IdentityResponse(request.number, HTTPStatus.OK.value, request_id, body)
+        except _StoreMayBeOutdated as error:
+            name, message, reason = error.code, error.message, error.reason
         except ServiceError as error:
             name, message = rendering.translate_error_code(error.code), error.message
         except NotWrittenDown as error:
             self._report(text_id, type(error).__name__)
-            name, message = "ServiceUnavailable", UNWRITABLE_TRAIL_MESSAGE
+            name, message, reason = "ServiceUnavailable", UNWRITABLE_TRAIL_MESSAGE, FailureCode.TRAIL_UNWRITABLE
         except (ConflictError, RepositoryError):  # another host won the race, or the database is unavailable
             name, message = "ServiceUnavailable", "The identity store cannot be changed at the moment. Try again."
         except Exception as error:  # noqa: BLE001 - the client always gets a response, which reveals no details
             self._report(text_id, type(error).__name__)
             name, message = rendering.translate_error_code(""), None
         self.verdict_counts[name] += 1
-        body = rendering.render_error(service, name, message, text_id)
+        body = rendering.render_error(service, name, message, text_id, str(reason))
         return IdentityResponse(request.number, rendering.get_error_status(name), request_id, body)
 
     def _require_current_store(self) -> None:
         # Stops credentials that another host has revoked from reading identities and getting sessions here.
         if self._credentials.is_outdated:
-            raise ServiceError("ServiceUnavailable", OUTDATED_STORE_MESSAGE)
+            raise _StoreMayBeOutdated(OUTDATED_STORE_MESSAGE, FailureCode.USERS_OUTDATED)
         if self.is_cut_off():
-            raise ServiceError("ServiceUnavailable", CUT_OFF_MESSAGE)
+            raise _StoreMayBeOutdated(CUT_OFF_MESSAGE, FailureCode.CUT_OFF)
 
     async def _run_operation_with_jwks_retry(
         self,

@@ -6,13 +6,14 @@ created a user or an access key.
 """
 
 import asyncio
+import re
 from collections import defaultdict
 from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
 from keystead.core.backoff import GREETING_TIMEOUT_SECONDS
-from keystead.core.failures import FailureCode, translate_sentence
+from keystead.core.failures import FailureCode, parse_code, translate_sentence
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
     AuthenticationRequest,
@@ -40,6 +41,7 @@ PROBE_REQUEST: Final = AuthenticationRequest(b"", b"", (), sha256(PROBE_BODY), "
 """It is unsigned, so a working service rejects it as a client error."""
 _FAULTS_OF_ONE_HOST: Final = frozenset({FailureCode.TRAIL_UNWRITABLE, FailureCode.USERS_OUTDATED, FailureCode.CUT_OFF})
 """The reasons for which a service refuses a request without executing it, and which another service may not have."""
+_REASON_PATTERN: Final = re.compile("<KeysteadReason>([^<]*)</KeysteadReason>")
 
 
 class IdentityClient:
@@ -127,7 +129,8 @@ def list_refusal_codes(response: IdentityResponse) -> list[FailureCode]:
     """Return why an authentication service was unavailable for a request, as far as its response says."""
     if response.status != HTTPStatus.SERVICE_UNAVAILABLE:
         return []
-    return translate_sentence(response.body.decode(errors="replace"))
+    body = response.body.decode(errors="replace")
+    return [parse_code(name) for name in _REASON_PATTERN.findall(body)] or translate_sentence(body)
 
 
 class _Connection(ChannelHandler):

@@ -84,7 +84,15 @@ def test_the_last_drop_may_be_that_of_a_middle_domain_key(monkeypatch):
 
 @pytest.mark.parametrize(("stage", "expected"), [("resealed", {b"old"}), ("aborted", set())])
 def test_the_keys_that_a_running_rotation_will_retire_are_to_be_dropped(monkeypatch, stage, expected):
-    status = Mock(number=1, stage=stage, old=(b"dropped", b"old"), paused=False, trouble="", obstacles=())
+    status = Mock(
+        number=1,
+        stage=stage,
+        old=(b"dropped", b"old"),
+        paused=False,
+        trouble="",
+        obstacles=(),
+        list_obstacle_codes=list,
+    )
     state = Mock(retired_key_ids=frozenset(), domain_keys=[Mock(id=b"old"), Mock(id=b"new")])
     monkeypatch.setattr(drop.rotation, "read_rotation_status", lambda: status)
     monkeypatch.setattr(drop, "read_state", lambda: state)

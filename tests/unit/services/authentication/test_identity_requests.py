@@ -10,7 +10,7 @@ from botocore.credentials import Credentials
 from msgspec.structs import replace
 
 from keystead.core.domain.state import Permission
-from keystead.core.failures import FailureCode, translate_sentence
+from keystead.core.failures import FailureCode
 from keystead.core.protocols import authentication
 from keystead.errors import FormatError, RepositoryUnavailable
 from tests.simulators.simulated_host import DEFAULT_TIME_MS
@@ -56,7 +56,7 @@ def test_a_host_that_lacks_changes_accepts_no_credentials(service):
 def test_a_host_that_is_cut_off_refuses_sts_and_iam(service, api, body):
     service.requests.is_cut_off = lambda: True
     status, read = service.send_request(api, body, service.root)
-    assert (status, translate_sentence(read["Error"]["Message"])) == (503, [FailureCode.CUT_OFF])
+    assert (status, read["Error"]["KeysteadReason"]) == (503, FailureCode.CUT_OFF)
 
 
 def test_each_failure_has_its_own_error(service):

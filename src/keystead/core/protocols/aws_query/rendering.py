@@ -91,10 +91,15 @@ def get_error_status(name: str) -> int:
     return _ERROR_STATUSES.get(name, HTTPStatus.INTERNAL_SERVER_ERROR.value)
 
 
-def render_error(service: str, name: str, message: str | None, request_id: str) -> bytes:
-    """Return the XML body of an error response. ``name`` is an STS or IAM error code, such as ``AccessDenied``."""
+def render_error(service: str, name: str, message: str | None, request_id: str, reason: str = "") -> bytes:
+    """Return the XML body of an error response. ``name`` is an STS or IAM error code, such as ``AccessDenied``.
+
+    ``reason`` is a failure code for the identity service. AWS clients ignore it.
+    """
     fault = "Sender" if get_error_status(name) < HTTPStatus.INTERNAL_SERVER_ERROR else "Receiver"
     error = {"Type": fault, "Code": name, "Message": message or ""}
+    if reason:
+        error["KeysteadReason"] = reason
     return _encode_document(service, "ErrorResponse", {"Error": error, "RequestId": request_id})
 
 

@@ -4,10 +4,17 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from keystead.core.domain_key_rotation.repository import RotationRepository
-from keystead.core.domain_key_rotation.rotation import Rotation, RotationCause, RotationEvent, RotationStage
+from keystead.core.domain_key_rotation.rotation import (
+    MISSING_BACKUP_REASON,
+    Rotation,
+    RotationCause,
+    RotationEvent,
+    RotationStage,
+)
+from keystead.core.failures import FailureCode
 from keystead.core.protocols import coordination
 from keystead.core.protocols.module_session.rewrapping import (
     decode_domain_key_usage_response,
@@ -134,6 +141,14 @@ class RotationCommandHandler:
         if rotation.stage is RotationStage.RESEALING and not self._frame_client.live_count:
             return "no module is available to rewrap keys"
         return self._rotator.blocker
+
+
+def add_obstacle_codes(status: coordination.RotationStatus) -> coordination.RotationStatusWithCodes:
+    """Return a status that this program has written, with a code for each obstacle."""
+    known = {MISSING_BACKUP_REASON: FailureCode.DROP_NEEDS_BACKUP}
+    codes = tuple(known.get(obstacle, FailureCode.OTHER).value for obstacle in status.obstacles)
+    fields = (*astuple(status), codes)
+    return coordination.RotationStatusWithCodes(*fields)
 
 
 def _apply_rotation_command(rotation: Rotation, order: coordination.RotationCommand) -> Rotation:
