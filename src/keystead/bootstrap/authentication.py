@@ -262,6 +262,7 @@ class _AuthenticationProcess:
             self._randomness,
             self._configuration.longest_presigned_url,
             self._authenticator.last_uses,
+            lambda error_type: self._log.log_throttled("error", "request_failed", request="", kind=error_type),
         )
 
     def _create_identity_request_handler(self) -> IdentityRequestHandler:

@@ -110,7 +110,7 @@ class StorageRequest(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_
     deleted: Annotated[tuple[tuple[str, str], ...], msgspec.Meta(max_length=MAX_OBJECTS_PER_DELETE_REQUEST)] = ()
     """The objects that DeleteObjects names, each with its version id or an empty string."""
     body: bytes = b""
-    """The request body, if the request changes the bucket record."""
+    """The request body, if the request changes the bucket record. Otherwise a flag of ``core.objects.access``."""
     needs_default_key: bool = False
     """Whether to authorize the KMS request that creates the account's default key, instead of this S3 request's usual
     KMS requests.
@@ -173,7 +173,9 @@ class S3AuthorizationSuccess(msgspec.Struct, frozen=True, array_like=True, tag="
     record: bytes = b""
     """The updated bucket record, which the storage service must store; empty if it is unchanged."""
     content: str = ""
-    """The part of the bucket record that the client requested."""
+    """The answer to the request's question: a part of the bucket record, the positions of the objects that may not be
+    deleted, the further permissions that are denied, or that the caller may not list the bucket.
+    """
 
 
 class AuthenticationSuccess(msgspec.Struct, frozen=True, array_like=True, tag="y"):

@@ -126,11 +126,14 @@ class StorageAuthorizer:
         randomness: Randomness,
         max_presigned_url_seconds: int = s3.MAX_PRESIGNED_URL_SECONDS,
         last_uses: LastUseTracker | None = None,
+        report: Callable[[str], object] = lambda _: None,
     ) -> None:
         """Serve these ``regions``. The first is the default for requests that concern no particular region.
 
-        ``bucket_keys`` returns the keys that encrypt bucket records.
+        ``bucket_keys`` returns the keys that encrypt bucket records. ``report`` gets the type of an unexpected
+        exception, whose message may contain a secret.
         """
+        self._report = report
         self._credentials = credentials
         self._verifier = verifier
         self._bucket_keys = bucket_keys
@@ -165,7 +168,8 @@ class StorageAuthorizer:
             verdict = RequestFailure(error.code, error.message)
         except (SealError, FormatError):
             verdict = RequestFailure("InternalError", "The record of the bucket is damaged.")
-        except Exception:  # noqa: BLE001 - one request must not fail the others in its batch
+        except Exception as error:  # noqa: BLE001 - one request must not fail the others in its batch
+            self._report(type(error).__name__)
             verdict = RequestFailure("InternalError", "We encountered an internal error. Please try again.")
         # These two are also the answers to a storage service that only asks whether a signature is valid.
         if isinstance(verdict, RequestFailure) and verdict.code not in {"NoSuchBucket", "MalformedXML"}:
@@ -343,15 +347,7 @@ class StorageAuthorizer:
         if verified.request.chunks is not None:
             return S3AuthorizationSuccess(mac_key.index, holder.account, verified.region, ())
         changed = self._update_bucket_record(verified)
-        content = (
-            self._read_bucket_setting(verified)
-            if self._may_reveal_missing_object(verified)
-            else missing_objects.CALLER_MAY_NOT_LIST_BUCKET
-        )
-        if verified.denied_deletions:
-            content = " ".join(map(str, verified.denied_deletions))
-        elif verified.request.body in {access.ASKS_FOR_FURTHER_PERMISSIONS, access.ASKS_FOR_READ_PERMISSIONS}:
-            content = " ".join(self._list_denied_further_permissions(verified))
+        content = self._answer_question(verified)
         context = {
             **_build_condition_values(verified),
             VIA_SERVICE_CONDITION_KEY: key_requests.format_via_service_name(verified.region),
@@ -398,6 +394,16 @@ class StorageAuthorizer:
             else buckets.encrypt_bucket_record(changed, self._bucket_keys(), self._randomness, verified.request.record),
             content,
         )
+
+    def _answer_question(self, verified: _VerifiedRequest) -> str:
+        """Return the ``content`` of the verdict. The request decides what it means; raises ServiceError."""
+        if verified.denied_deletions:
+            return " ".join(map(str, verified.denied_deletions))
+        if verified.request.body in {access.ASKS_FOR_FURTHER_PERMISSIONS, access.ASKS_FOR_READ_PERMISSIONS}:
+            return " ".join(self._list_denied_further_permissions(verified))
+        if not self._may_reveal_missing_object(verified):
+            return missing_objects.CALLER_MAY_NOT_LIST_BUCKET
+        return self._read_bucket_setting(verified)
 
     def _issue_proof_for_kms_request(
         self,

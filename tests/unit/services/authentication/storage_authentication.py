@@ -36,12 +36,14 @@ class Service:
         self.credentials = CredentialStore(MemoryDisk(randomness), randomness)
         self.callers = {one: Credentials(*self.credentials.create_root_user(one)) for one in (OWNER, STRANGER)}
         self.verifier = SignatureVerifier(self.credentials)
+        self.reported = []
         self.authorizer = StorageAuthorizer(
             self.credentials,
             self.verifier,
             lambda: self.credentials.keys_and_settings.bucket_keys,
             [REGION, "eu-west-1"],
             randomness,
+            report=self.reported.append,
         )
         self.record = self.expect_allowed("PUT", "/bucket").record
 

@@ -2,6 +2,7 @@
 
 import json
 from hashlib import sha256
+from unittest.mock import Mock
 
 import pytest
 from botocore.auth import S3SigV4Auth
@@ -41,6 +42,12 @@ ARN = "arn:aws:s3:::bucket/a/key"
 def service():
     """A service in which the owner has made a bucket."""
     return Service()
+
+
+def test_an_unexpected_exception_is_reported_without_its_message(service, monkeypatch):
+    monkeypatch.setattr(service.verifier, "find_credential", Mock(side_effect=KeyError("a secret")))
+    assert service.authorize("GET", "/bucket/a/key").code == "InternalError"
+    assert service.reported == ["KeyError"]
 
 
 def test_the_error_for_an_unserved_region_names_the_expected_region(service):
