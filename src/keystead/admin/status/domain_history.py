@@ -58,4 +58,5 @@ def find_risks(state: DomainState, size: HistorySize, data: Path) -> Iterator[Fi
 
 def _advise_switch(data: Path, *options: str) -> str:
     command = format_command("domain", "request", "change-parameters", *options, data=data)
-    return f"once partner regions and recovery computers are upgraded, have a quorum approve: {command}"
+    readers = "partner regions and the computers on which you use a recovery member"
+    return f"once {readers} are upgraded, have a quorum approve: {command}"
