@@ -25,7 +25,7 @@ def render_upgrades(dialect: str) -> dict[str, str]:
 
 
 def render_downgrades(dialect: str) -> dict[str, str]:
-    """Return the SQL that undoes each revision, by its id; revisions of the first release have none."""
+    """Return the SQL that undoes each revision, by its id; only those after the last release have any."""
     revisions = reversed(list(ScriptDirectory.from_config(_make_configuration(dialect)).walk_revisions()))
     return {
         each.revision: _render(dialect, each.revision, str(each.down_revision), command.downgrade)

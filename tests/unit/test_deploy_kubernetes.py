@@ -1,10 +1,7 @@
 """The Kubernetes objects of a new domain fit the chart that mounts them."""
 
 import json
-import os
 import re
-import subprocess
-import sys
 from base64 import b64decode
 from collections.abc import Iterable
 from pathlib import Path, PurePath
@@ -36,9 +33,7 @@ from keystead.host.config.schema import (
     EventsConfiguration,
     IssuerKeyFetcherConfiguration,
     LinkConfiguration,
-    MetricsConfiguration,
 )
-from keystead.host.config.toml_io import dump, load
 from keystead.host.service_names import locate_key_of_other_host
 from keystead.primitives.server_certificates import KeyPair, create_server_certificate, find_anchor
 from keystead.transport.unix import MAX_MESSAGE_BYTES
@@ -46,7 +41,6 @@ from tests.unit.example_pods import INSTALLATION, MODULES, POD_SERVICES, SETTING
 
 ROOT = Path(__file__).parents[2]
 CHART = ROOT / "deploy" / "helm" / "keystead"
-SEED = CHART / "files" / "seed.py"
 TEMPLATES = re.sub(
     r'{{ include "keystead.(?:user|group)" \(list \S+ (\d+)\) }}',
     r"\1",
@@ -85,7 +79,7 @@ def test_the_objects_have_what_the_pods_mount(tmp_path: Path) -> None:
         assert {f"{role}.toml", f"{role}.link.toml"} <= found["ConfigMap", "keystead-configuration"]["data"].keys()
     named = set(re.findall(r"(?:configMap|secret): \{(?:secretName|name): (keystead-[a-z]+)\}", TEMPLATES))
     named |= set(re.findall(r'"certificate" "([a-z-]+)"', TEMPLATES))
-    assert named - {"keystead-database", "keystead-seed"} == {name for _, name in found if name in named}
+    assert named - {"keystead-database"} == {name for _, name in found if name in named}
     configured = found["ConfigMap", "keystead-configuration"]["data"]
     assert configured["audit.pub"] == "the archiver's operator_key.pub"
     assert b64decode(found["Secret", "keystead-archiver"]["data"]["operator_key"]) == b"the archiver's operator_key"
@@ -134,22 +128,6 @@ def test_many_documents_fit_into_the_objects(tmp_path: Path) -> None:
     assert all(sum(map(len, one["binaryData"].values())) < 2**20 for one in maps)
 
 
-def test_a_pod_does_not_start_with_only_some_documents(tmp_path: Path) -> None:
-    source, target = tmp_path / "domain", tmp_path / "volumes" / "domain"
-    source.mkdir()
-    for version in range(3):
-        (source / f"token-{version:08d}").write_bytes(bytes(500_000))
-    configuration = make_kubernetes_objects(tmp_path, POD_SERVICES)[0]["data"]
-    (tmp_path / "domain-size.json").write_text(configuration["domain-size.json"])
-    newest = (source / "token-00000002").rename(tmp_path / "newest")
-    refused = seed(tmp_path, source, target)
-    assert refused.returncode == 1
-    assert re.search("only 2 of the domain's 3 documents.*domainConfigMaps to at least 3", refused.stderr)
-    assert not any(target.iterdir())
-    newest.rename(source / "token-00000002")
-    assert seed(tmp_path, source, target).returncode == 0
-
-
 def test_every_service_reaches_the_others_through_links() -> None:
     """What a role connects to is what its link wants from a pod whose link offers it."""
     found = build_configurations(SETTINGS)
@@ -170,9 +148,8 @@ def test_every_service_reaches_the_others_through_links() -> None:
     assert front_end.tls_cert is not None
 
 
-def test_pods_listen_on_ipv6_too(tmp_path: Path) -> None:
-    assert seed(tmp_path).returncode == 0
-    configurations = [*build_configurations(SETTINGS).values(), load(tmp_path / "metrics.toml", MetricsConfiguration)]
+def test_pods_listen_on_ipv6_too() -> None:
+    configurations = build_configurations(SETTINGS).values()
     assert {configuration.host for configuration in configurations if hasattr(configuration, "host")} - {""} == {"::"}
 
 
@@ -206,19 +183,6 @@ def test_pods_have_the_users_of_their_services() -> None:
             str(CONTAINER_USER_AND_GROUP_IDS[folder.group]),
         )
     assert f"runAsUser: {CONTAINER_USER_AND_GROUP_IDS['keystead-link']}" in TEMPLATES
-
-
-def seed(runtime: Path, *paths: Path | str, pod: str = "keystead-module-1") -> subprocess.CompletedProcess[str]:
-    """Run the program of the backup job's first container. Each source is a folder, or the beginning of paths."""
-    for name, configuration in build_configurations(SETTINGS).items():
-        (runtime / f"{name}.toml").write_text(dump(configuration))
-    (runtime / "installation.toml").write_text(dump(INSTALLATION))
-    written = [
-        f"{path}/" if isinstance(path, Path) and number % 2 == 0 else str(path) for number, path in enumerate(paths)
-    ]
-    command = [sys.executable, str(SEED), pod, *written]
-    environment = {**os.environ, "KEYSTEAD_RUNTIME": str(runtime), "KEYSTEAD_CONFIGURATION": str(runtime)}
-    return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
 def test_the_archiver_has_a_user_and_sees_one_socket() -> None:

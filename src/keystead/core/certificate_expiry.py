@@ -24,7 +24,8 @@ def find_expiring_certificates(
     lifetime_metric = _LIFETIME_METRICS[expiry.name]
     lifetimes = {sample.labels: sample.value for sample in report.samples if sample.metric == lifetime_metric}
     for sample in report.samples:
-        lifetime = lifetimes.get(sample.labels, inf)  # version 0.8 reports none
-        warning_seconds = min(max_warning_seconds, lifetime * _MAX_WARNING_SHARE_OF_LIFETIME)
-        if sample.metric == expiry.name and sample.value - now <= warning_seconds:
+        if sample.metric != expiry.name:
+            continue
+        warning_seconds = min(max_warning_seconds, lifetimes.get(sample.labels, inf) * _MAX_WARNING_SHARE_OF_LIFETIME)
+        if sample.value - now <= warning_seconds:
             yield "".join(sample.labels), sample.value - now

@@ -74,12 +74,15 @@ def list_upgrade_scripts(installed: Sequence[str], known: Sequence[SchemaMigrati
 def list_downgrade_scripts(installed: Sequence[str], downgrades: Sequence[SchemaMigration]) -> list[str]:
     """Return the SQL scripts that undo the schema changes of an unfinished upgrade.
 
-    They restore the oldest revision in ``installed``. The list is empty if there is nothing to undo.
+    They restore the oldest revision in ``installed``. The list is empty if there is nothing to undo, or if the scripts
+    do not reach back that far.
     """
-    later = (
-        [revision.script for revision in reversed(downgrades) if revision.id > installed[0]] if installed[1:] else []
-    )
-    return [_DELETE_REVISION.format(installed[0]), *later] if later else []
+    if len(installed) <= 1:
+        return []
+    later = [revision for revision in downgrades if revision.id > installed[0]]
+    if not later or int(later[0].id) != int(installed[0]) + 1:
+        return []
+    return [_DELETE_REVISION.format(installed[0]), *(revision.script for revision in reversed(later))]
 
 
 class SqlDataFormatLevelRepository:

@@ -13,14 +13,6 @@ metadata:
   {{- end }}
 automountServiceAccountToken: false
 {{- end }}
----
-# For pods of version 0.5 that restart during an upgrade.
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: keystead-seed
-data:
-  seed.py: | {{- .Files.Get "files/seed.py" | nindent 4 }}
 {{- with .Values.database.authority }}
 ---
 apiVersion: v1

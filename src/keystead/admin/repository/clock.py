@@ -9,12 +9,11 @@ import msgspec
 from keystead.admin.repository import endings
 from keystead.backup.full.create import require_installation
 from keystead.core.clock_gaps import Gap
-from keystead.errors import ForbiddenError, OperatorError, RepositoryError, UnreachableError
+from keystead.errors import OperatorError, RepositoryError, UnreachableError
 from keystead.host.advice import format_command, get_layout
 from keystead.host.data_directory import locate_repository, read_region_installations
 from keystead.host.questions import require_yes
 from keystead.host.retention_clock import CLOCK_HISTORY_FILE, RetentionClock
-from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
@@ -104,47 +103,6 @@ async def read_clock_report(
                 break
             await asyncio.sleep(endings.SWEEP_POLL_SECONDS)
     return report
-
-
-def require_confirmed_clock(data: Path) -> None:
-    """Raise ForbiddenError if going back to a version that ignores gaps could destroy something in any region.
-
-    A gap without held keys counts too: it protects backups, and keys that have become due since the last sweep.
-    """
-    danger = "versions before 0.7 would destroy the keys, material and backups that are due because of skipped time"
-    clock = HostClock()
-    for directory, installation in read_region_installations(data).items():
-        try:
-            report = asyncio.run(read_clock_report(locate_repository(directory), installation.region))
-        except RepositoryError as error:
-            # Going back may be what repairs the database, so this alone must not forbid it.
-            problem = f"cannot look for held keys in the database: {error}"
-            if RetentionClock(HostDisk(directory / COORDINATOR_SERVICE), clock, clock.now()).has_gaps():
-                raise ForbiddenError(f"{danger}; {problem}", "start the database, and try again") from None
-            print_message(f"warning: {problem}")
-            continue
-        if report is not None and report.gaps:
-            raise ForbiddenError(f"{danger}: {report.describe()}", suggest_next_step(report, directory))
-
-
-def require_no_key_held(data: Path, *, keeps_unused_keys: bool) -> None:
-    """Raise ForbiddenError if going back to version 0.8, or to an earlier one, would shred a held key in any region."""
-    version = "0.9" if keeps_unused_keys else "0.8"
-    for directory in read_region_installations(data):
-        try:
-            found = asyncio.run(endings.read_endings(locate_repository(directory)))
-        except RepositoryError as error:  # going back may be what repairs the database
-            print_message(f"warning: versions before {version} shred held keys, and these cannot be listed: {error}")
-            continue
-        overdue = endings.select_overdue(found, HostClock().now())
-        outdated = [ending for ending in overdue.named if ending.may_be_outdated]
-        if outdated or (not keeps_unused_keys and any(ending.held_until for ending in overdue.named)):
-            reason = "because changes may be lost" if outdated else "as unused"
-            keys = "; ".join(endings.describe_endings(overdue, HostClock().now()))
-            raise ForbiddenError(
-                f"versions before {version} would shred the keys that are held {reason}: {keys}",
-                f"have their owners shred them, or {endings.suggest_revival(directory)}",
-            )
 
 
 def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:

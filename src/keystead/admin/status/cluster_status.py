@@ -18,7 +18,7 @@ from keystead.admin.cluster.pipe import Message
 from keystead.admin.cluster.pod_facts import FactsRequest, PodFacts
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.status import facts, judging, volumes
-from keystead.admin.status.report import FindingReport, StatusReport
+from keystead.admin.status.report import StatusReport
 from keystead.admin.status.service_states import ServiceState, list_failed_tests
 from keystead.backup.full.create import require_installation
 from keystead.core import metrics
@@ -30,7 +30,7 @@ from keystead.host.advice import complete_commands, format_command, format_remot
 from keystead.host.config import production
 from keystead.host.config.pods import BACKUP_SERVICE, format_host_name, parse_pod_name
 from keystead.host.config.service_table import SERVICES
-from keystead.host.layout import KubernetesLayout, LayoutName
+from keystead.host.layout import KubernetesLayout
 from keystead.host.system import HostClock
 
 _ROLES_WITH_FIRST_FILES: Final = frozenset({service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE})
@@ -69,7 +69,7 @@ def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
     try:
         coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
         with cluster.connect(coordinator.name, coordinator.role) as pipe:
-            return _add_missing_findings(pipe.call(request, StatusReport, _REPORT_TIMEOUT_SECONDS))
+            return pipe.call(request, StatusReport, _REPORT_TIMEOUT_SECONDS)
     except UnreachableError as error:
         if not any(found.reports for _, found in answers) and any(pod.is_ready for pod in pods):
             raise  # the fault is with kubectl, so nothing is known
@@ -82,12 +82,6 @@ def fetch_status(cluster: Cluster, *, check: bool) -> StatusReport:
             backups=facts.BackupFacts(),
         )
         return _judge(known, request)
-
-
-def _add_missing_findings(report: StatusReport) -> StatusReport:
-    """Complete the report of a pod of version 0.7, whose problems would otherwise not be printed."""
-    warnings = [FindingReport(line, "", severity=Severity.WARNING) for line in report.warnings]
-    return replace(report, layout=LayoutName.KUBERNETES, findings=report.findings or [*report.problems, *warnings])
 
 
 def complete_status(data: Path, request: StatusRequest) -> StatusReport:

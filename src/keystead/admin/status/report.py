@@ -48,12 +48,12 @@ class CauseReport(msgspec.Struct, frozen=True):
 
 
 class FindingReport(msgspec.Struct, frozen=True):
-    """A finding in the JSON output. A pod of version 0.7 sends neither code nor severity."""
+    """A finding in the JSON output."""
 
     what: str
     next_step: str
-    code: str = ""
-    severity: Severity = Severity.PROBLEM
+    code: str
+    severity: Severity
     cause: CauseReport | None = None
 
 

@@ -57,8 +57,7 @@ def describe_check(report: StatusReport, failures: list[str]) -> Iterator[str]:
     lines = dict(zip(reversed(failing), reversed(failures), strict=False))
     yield from (f"- {failure}" for failure in failures if failure not in lines.values())
     for cause, symptoms in causes.group_by_cause(failing).items():
-        if cause in lines:  # a pod of version 0.7 does not tell its notes from its warnings
-            yield f"- {lines[cause]}"
+        yield f"- {lines[cause]}"
         yield from (f"  - as a result: {symptom.what}" for symptom in symptoms)
 
 

@@ -86,7 +86,6 @@ SQLite truncates the log's file to this size when the log restarts, so the file 
 _MIN_VERSION: Final = (3, 34)
 """The version of RHEL 9."""
 _MIN_VERSION_FOR_RETURNING: Final = (3, 35)
-_MIN_VERSION_FOR_DROP_COLUMN: Final = (3, 35)
 _ENGINE_NAME: Final = "sqlite"
 _SELECT_NORMALIZED_SCHEMA: Final = """
     SELECT type, name, tbl_name, replace(replace(replace(sql, char(10), ''), ' ', ''), '"', '')
@@ -95,11 +94,12 @@ _SELECT_NORMALIZED_SCHEMA: Final = """
 """Selects the schema in a form that is the same in all SQLite versions, and omits the statistics of ANALYZE."""
 
 
-def require_supported_version(minimum: tuple[int, int] = _MIN_VERSION, needed_by: str = "Keystead") -> None:
+def require_supported_version() -> None:
     """Raise OperatorError if Python's SQLite library is too old."""
-    if sqlite3.sqlite_version_info < minimum:
+    if sqlite3.sqlite_version_info < _MIN_VERSION:
+        major, minor = _MIN_VERSION
         raise OperatorError(
-            f"{needed_by} needs SQLite {minimum[0]}.{minimum[1]} or newer, but Python uses {sqlite3.sqlite_version}",
+            f"Keystead needs SQLite {major}.{minor} or newer, but Python uses {sqlite3.sqlite_version}",
             "upgrade the operating system, or install Keystead with a Python that includes a newer SQLite",
         )
 
@@ -195,8 +195,6 @@ def _change_schema(path: Path, mode: str, scripts_after: Callable[[list[str]], l
         connection.execute("BEGIN IMMEDIATE")
         scripts = scripts_after(_read_installed_revisions(connection))
         for statement in chain.from_iterable(map(_split_statements, scripts)):
-            if "DROP COLUMN" in statement:
-                require_supported_version(_MIN_VERSION_FOR_DROP_COLUMN, "undoing this upgrade")
             connection.execute(statement)
         connection.execute("COMMIT")
     except sqlite3.Error as error:

@@ -9,5 +9,6 @@ rewrite it anyway.
 
 The previous Keystead version keeps using the database during an upgrade. A revision may therefore add tables, indexes
 and optional columns, but must not rename or remove anything, or add constraints to existing data. Its ``downgrade``
-reverts it for a rollback (``docs/adr/0044-one-format-level.md``).
+reverts it for a rollback (``docs/adr/0044-one-format-level.md``), and is deleted when the floor of the format levels
+passes it.
 """

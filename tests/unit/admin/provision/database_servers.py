@@ -9,7 +9,7 @@ class FakeCluster:
     own_name = "a"
 
     def __init__(self) -> None:
-        self.order, self.unsafe = ["a", "b", "c"], {"a"}
+        self.order = ["a", "b", "c"]
         self.events: list[str] = []
 
     def fetch_statuses(self) -> dict[str, ServerStatus]:
@@ -17,7 +17,7 @@ class FakeCluster:
         rows = tuple(Replica(name, "streaming", "sync" if name == standbys[0] else "async") for name in standbys)
         return {
             name: ServerStatus(
-                PatroniInfo("3.0.2" if name in self.unsafe else "4.1.5"),
+                PatroniInfo("4.1.5"),
                 "running",
                 "primary" if name == primary else "replica",
                 sync_standby=name in standbys[:1],

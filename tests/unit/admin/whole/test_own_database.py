@@ -80,10 +80,10 @@ def test_changes_to_users_log_in_as_the_authentication_service(tmp_path: Path) -
     assert find_shared_database(tmp_path) == recorded
 
 
-def make_agent_report(*further: Sample, version: str | None = "4.1.5", **standings: str) -> MonitoringReport:
-    """Return what an agent reports. That of version 0.3 tells no version of Patroni."""
+def make_agent_report(*further: Sample, version: str = "4.1.5", **standings: str) -> MonitoringReport:
+    """Return what an agent reports."""
     samples = [metrics.DATABASE_SERVER_STATE_METRIC.sample(1, *one) for one in standings.items()]
-    samples += [metrics.PATRONI_SAFE_FOR_FAILOVER_METRIC.sample(1, host, version) for host in standings if version]
+    samples += [metrics.PATRONI_SAFE_FOR_FAILOVER_METRIC.sample(1, host, version) for host in standings]
     return MonitoringReport("", (*samples, *further))
 
 
@@ -111,7 +111,6 @@ def test_status_names_each_server_and_what_is_wrong() -> None:
         (make_agent_report(a="synchronous", b="standby"), "no primary"),
         (make_agent_report(a="behind"), "no primary"),
         (make_agent_report(a="primary", version="3.0.2"), "on a runs Patroni 3.0.2, which can lose keys"),
-        (make_agent_report(a="primary", version=None), "on a may run a Patroni that loses keys"),
         (
             make_agent_report(metrics.DATABASE_DISK_FREE_BYTES_METRIC.sample(5 << 20, "a"), a="primary"),
             "the disk of a is full: 5 MiB",

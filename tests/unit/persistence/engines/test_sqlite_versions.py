@@ -26,7 +26,8 @@ def test_an_older_version_is_refused_before_anything_is_created(tmp_path, monkey
 
 @pytest.mark.parametrize("clause", ["RETURNING", "DROP COLUMN"])
 def test_no_upgrade_needs_more_than_the_oldest_version(clause):
-    assert [revision.id for revision in schema.load_revisions("sqlite") if clause in revision.script] == []
+    revisions = [*schema.load_revisions("sqlite"), *schema.load_revisions("sqlite_downgrades")]
+    assert [revision.id for revision in revisions if clause in revision.script] == []
 
 
 def test_newer_syntax_is_only_in_files_that_check_the_version_or_engine():
@@ -34,15 +35,3 @@ def test_newer_syntax_is_only_in_files_that_check_the_version_or_engine():
     sources = schema.MIGRATIONS_DIRECTORY.parent.rglob("*.py")
     found = {path.name for path in sources if newer.search(path.read_text())}
     assert found == {"database.py", "key_writer.py", "postgresql.py", "sqlite.py"}
-
-
-def test_a_downgrade_that_drops_a_column_is_refused_and_changes_nothing(tmp_path, monkeypatch):
-    monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 34, 1))
-    path = tmp_path / "keys"
-    sqlite.upgrade(path)
-    with closing(sqlite.connect_to_write(path)) as connection:
-        connection.execute("INSERT INTO alembic_version VALUES ('0012')")
-        before = list(connection.iterdump())
-        with pytest.raises(OperatorError, match=r"undoing this upgrade needs SQLite 3\.35"):
-            sqlite.undo_upgrade(path)
-        assert list(connection.iterdump()) == before

@@ -124,10 +124,7 @@ def _find_server_problems(server: ServerReport, *, is_alone: bool, has_primary: 
     if server.standing == "behind" and has_primary:  # without one, this server may have the only copy
         step = f"wait, or have it copy the database ({_FAILOVER_DOCS_PATH})"
         yield Finding("database-server-behind", Severity.PROBLEM, f"the server on {host} lacks changes", step)
-    if server.patroni is None:  # only the agent of version 0.3 does not report it
-        risk = "may run a Patroni that loses keys in a failover; the agent here is too old to tell"
-        yield Finding("patroni-unknown", Severity.PROBLEM, f"the server on {host} {risk}", _UPGRADE_ADVICE)
-    elif not is_patroni_version_failover_safe(server.patroni):
+    if server.patroni is not None and not is_patroni_version_failover_safe(server.patroni):
         what = f"the server on {host} runs Patroni {server.patroni}, which can lose keys in a failover"
         yield Finding("patroni-unsafe", Severity.PROBLEM, what, _UPGRADE_ADVICE)
 

@@ -12,7 +12,7 @@ from keystead.admin.common import kubernetes
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.admin.provision.pod_admission.plan import PodKeys
 from keystead.bootstrap.pod.volumes import generate_key_files
-from keystead.core.domain.state import DomainState, Member, Operator, Permission, compute_module_fingerprint
+from keystead.core.domain.state import DomainState, Member, Operator, Permission
 from keystead.errors import ForbiddenError, FormatError, NotFoundError
 from keystead.host import service_names
 from keystead.host.config import pods, production
@@ -73,10 +73,7 @@ def ensure_secrets(cluster: Cluster, workloads: Workloads, tls_names: Sequence[s
 def fetch_pod_keys(
     cluster: Cluster, workloads: Workloads, state: DomainState, services: tuple[Operator, ...]
 ) -> PodKeys:
-    """Return the keys of all pods; raises UnreachableError unless every pod answers.
-
-    Pods that have their volumes may still run version 0.5, because an update stops at a pod that awaits admission.
-    """
+    """Return the keys of all pods; raises UnreachableError unless every pod answers."""
     modules = {pods.format_host_name(name): _fetch_member(cluster, name, state) for name in workloads.modules}
     role = service_names.AUTHENTICATION_SERVICE
     authentication = {}
@@ -93,13 +90,11 @@ def read_own_module_keys(module: str) -> Member:
 
 
 def _fetch_member(cluster: Cluster, module: str, state: DomainState) -> Member:
-    pod, container = pods.format_host_name(module), service_names.SECURITY_MODULE
-    fingerprint = cluster.execute(pod, container, "identify", production.format_socket_address(module)).strip()
-    for member in state.members:
-        if compute_module_fingerprint(member.identity, member.sealing, member.slot).encode() == fingerprint:
-            return member
-    with cluster.connect(pod, container) as pipe:
+    with cluster.connect(pods.format_host_name(module), service_names.SECURITY_MODULE) as pipe:
         reported = pipe.call(ModuleKeysRequest(module), Member)
+    for member in state.members:
+        if (member.identity, member.sealing, member.slot) == (reported.identity, reported.sealing, reported.slot):
+            return member
     return Member.from_public_keys(module, reported.identity, reported.sealing, reported.slot)
 
 

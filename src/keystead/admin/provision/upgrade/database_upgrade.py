@@ -1,7 +1,6 @@
 """The step of ``keystead upgrade host`` that moves this host's database server to the installed Patroni.
 
-The server restarts only if its Patroni differs. If it is the primary, it first switches over to a standby. That
-requires all standbys to run a Patroni version that cannot lose commits in a failover.
+The server restarts only if its Patroni differs. If it is the primary, it first switches over to a standby.
 """
 
 import asyncio
@@ -22,10 +21,9 @@ from keystead.core.database_health import (
     Standing,
     classify_servers,
     find_any_host_in_state,
-    is_patroni_version_failover_safe,
 )
 from keystead.core.protocols.introductions import DATABASE_HOST_ANNOUNCEMENT_CODEC
-from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError
+from keystead.errors import PeerUnavailable, UnreachableError
 from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostDisk
@@ -61,27 +59,9 @@ class PatroniClusterClient:
 
 
 def require_upgradable_server() -> None:
-    """Raise OperatorError if this host's PostgreSQL server cannot be upgraded safely right now.
-
-    Call this before changing anything.
-    """
-    if not DATABASE_AGENT_CONFIG_FILE.exists():
-        return
-    require_patroni()
-    if not _is_running_different_patroni_version():
-        return
-    cluster = PatroniClusterClient()
-    statuses = cluster.fetch_statuses()
-    own = statuses.pop(cluster.own_name, None)
-    unsafe = sorted(
-        host for host, status in statuses.items() if not is_patroni_version_failover_safe(status.patroni.version)
-    )
-    if own is not None and own.is_primary and unsafe:
-        raise ForbiddenError(
-            f"this host is the database primary, and the standbys on {', '.join(unsafe)} run "
-            "a version of Patroni that is too old for a safe failover",
-            f"run {format_command('upgrade', 'host')} there first, and then here",
-        )
+    """Raise OperatorError if this host has a database server, but not this version's Patroni."""
+    if DATABASE_AGENT_CONFIG_FILE.exists():
+        require_patroni()
 
 
 def upgrade_server() -> bool:

@@ -12,8 +12,3 @@ depends_on = None
 def upgrade() -> None:
     """Add a column for the concatenated domain key IDs. It is NULL (unknown) for existing backups."""
     op.add_column("backups", sa.Column("domain_keys", sa.LargeBinary))
-
-
-def downgrade() -> None:
-    """Remove the column of domain key IDs."""
-    op.drop_column("backups", "domain_keys")

@@ -32,9 +32,3 @@ def upgrade() -> None:
         sa.Column("generation", sa.BigInteger, nullable=False),
         sa.Column("content", sa.LargeBinary, nullable=False),
     )
-
-
-def downgrade() -> None:
-    """Remove the tables. An installation that uses them cannot roll back, because no earlier version supports it."""
-    for name in ("registers", "leases", "writers"):
-        op.drop_table(name)

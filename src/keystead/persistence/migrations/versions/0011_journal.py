@@ -38,9 +38,3 @@ def upgrade() -> None:
         sa.Column("content", sa.LargeBinary, nullable=False),
     )
     op.create_index("lost_changes_in_order", "lost_changes", ["recovered", "position", "ordinal", "digest"])
-
-
-def downgrade() -> None:
-    """Drop the tables. They are empty until the upgrade is finished."""
-    for name in ("lost_changes", "journal", "journal_pending"):
-        op.drop_table(name)

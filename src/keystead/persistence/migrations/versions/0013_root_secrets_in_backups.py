@@ -14,10 +14,3 @@ def upgrade() -> None:
     op.add_column("backups", sa.Column("has_root_secrets", sa.Integer))
     op.add_column("backups", sa.Column("proof", sa.Text))
     op.add_column("backups", sa.Column("permits_drop", sa.Integer))
-
-
-def downgrade() -> None:
-    """Remove the columns."""
-    op.drop_column("backups", "permits_drop")
-    op.drop_column("backups", "proof")
-    op.drop_column("backups", "has_root_secrets")

@@ -15,8 +15,3 @@ def upgrade() -> None:
         "rolled_back_keys",
         sa.Column("key_id", sa.Text().with_variant(sa.Text(collation="C"), "postgresql"), primary_key=True),
     )
-
-
-def downgrade() -> None:
-    """Drop the table. It is empty until the upgrade is finished."""
-    op.drop_table("rolled_back_keys")

@@ -6,7 +6,7 @@ import pytest
 
 from keystead.admin.common import systemd_units
 from keystead.admin.provision.upgrade import database_upgrade
-from keystead.errors import ForbiddenError, UnreachableError
+from keystead.errors import UnreachableError
 from tests.unit.admin.provision.database_servers import FakeCluster
 
 
@@ -34,14 +34,6 @@ def test_a_server_restarts_once_and_a_primary_hands_over_first(
     database_upgrade.require_upgradable_server()
     assert [database_upgrade.upgrade_server() for _ in range(2)] == [True, False]
     assert cluster.events == events
-
-
-def test_the_primary_waits_for_unsafe_standbys(cluster: FakeCluster) -> None:
-    cluster.unsafe = {"a", "c"}
-    with pytest.raises(ForbiddenError, match="standbys on c run a version of Patroni that is too old"):
-        database_upgrade.require_upgradable_server()
-    cluster.order = ["b", "a", "c"]
-    database_upgrade.require_upgradable_server()
 
 
 def test_a_primary_that_cannot_hand_over_is_not_restarted(

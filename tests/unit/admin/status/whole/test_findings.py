@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 import keystead
-from keystead.admin.status import cluster_status, judging
+from keystead.admin.status import judging
 from keystead.cli.cluster import DIRECT_COMMANDS, LOCAL_COMMANDS, POD_COMMANDS
 from keystead.host.advice import is_among
 from keystead.host.layout import LayoutName
@@ -111,10 +111,3 @@ def test_a_warning_has_a_label_a_code_and_its_released_line(capsys) -> None:
     assert [(finding.code, finding.severity) for finding in report.findings] == [("object-store-full", "warning")]
     print_status(replace(report, failed_checks=None), DATA)
     assert f"\nwarning: {what}\n  next: {step}\n" in capsys.readouterr().out
-
-
-def test_the_report_of_a_pod_that_has_no_findings_yet_is_printed_in_full(capsys) -> None:
-    facts = replace(SOUND, is_growing=True, services=replace(SOUND.services, domain=None))
-    older = replace(judging.build_report(facts), findings=[])
-    print_status(cluster_status._add_missing_findings(older), DATA)  # noqa: SLF001
-    assert re.findall("^(problem|warning):", capsys.readouterr().out, re.MULTILINE) == ["problem", "warning"]
