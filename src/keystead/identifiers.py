@@ -28,7 +28,6 @@ OWN_ACCOUNT_ROLE_PREFIX: Final = f"arn:{PARTITION}:iam:::role/"
 """In AssumeRoleWithWebIdentity, an ARN without an account names a role of the installation's own account."""
 MULTI_REGION_PREFIX: Final = "mrk-"
 """Prefix of the ids of multi-Region keys. It sorts after all other key ids."""
-MIN_FORMAT_LEVEL_FOR_VERSION_4_KEY_IDS: Final = 9
 _KEY_ID_PATTERN = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|mrk-[0-9a-f]{32}")
 _ALIAS_PATTERN = re.compile(r"alias/[a-zA-Z0-9:/_-]{1,250}")
 _ACCOUNT_PATTERN = re.compile(r"[0-9]{12}")

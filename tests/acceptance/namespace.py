@@ -14,13 +14,15 @@ from typing import Any
 class Namespace:
     """The objects of a namespace as files, and a root directory for each pod."""
 
-    def __init__(self, directory: Path, data: Path, keystead: Sequence[str]) -> None:
+    def __init__(self, directory: Path, data: Path, keystead: Sequence[str], pod_program: Sequence[str] = ()) -> None:
+        """The pods run ``keystead`` too, unless they have another program."""
         self.directory = directory
         self.data = data
         self.keystead = keystead
         self.pods: dict[str, dict[str, Any]] = {}
         directory.mkdir()
-        program = shlex.join([sys.executable, "-IS", __file__, str(directory), str(data), shlex.join(keystead)])
+        in_pods = shlex.join(pod_program or keystead)
+        program = shlex.join([sys.executable, "-IS", __file__, str(directory), str(data), in_pods])
         (directory / "kubectl").write_text(f'#!/bin/sh\nexec {program} "$@"\n')
         (directory / "kubectl").chmod(0o755)
         (directory / "keystead").write_text(f'#!/bin/sh\nexec {shlex.join(keystead)} "$@"\n')
@@ -82,7 +84,7 @@ def _apply_objects(directory: Path, options: list[str]) -> None:
 
 
 def _act_as_kubectl(directory: Path, data: str, keystead: str, arguments: list[str]) -> None:
-    match arguments:
+    match [word for word in arguments if word != "--stdin"]:
         case ["--namespace", "kms", "get", kind, name, *_]:
             file = directory / f"{kind}.{name}"
             sys.stdout.write(file.read_text() if file.exists() else "")
@@ -92,7 +94,13 @@ def _act_as_kubectl(directory: Path, data: str, keystead: str, arguments: list[s
                 json.dump(item, created)
         case ["--namespace", "kms", "apply", *_]:
             _apply_objects(directory, arguments)
-        case ["--namespace", "kms", "exec", "--stdin", pod, "--container", _, "--", "keystead", *words]:
+        case ["--namespace", "kms", "annotate", "--overwrite", "statefulset", name, annotation]:
+            file = directory / "statefulsets,deployments.--output"
+            workloads = json.loads(file.read_text())
+            (metadata,) = (item["metadata"] for item in workloads["items"] if item["metadata"]["name"] == name)
+            metadata["annotations"] = dict([annotation.split("=")])
+            file.write_text(json.dumps(workloads))
+        case ["--namespace", "kms", "exec", pod, "--container", _, "--", "keystead", *words]:
             os.chdir("/")
             environment = {**os.environ, "KEYSTEAD_DATA": data, "KEYSTEAD_POD_ROOT": str(directory / pod)}
             command = [*shlex.split(keystead), *words]

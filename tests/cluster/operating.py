@@ -50,6 +50,16 @@ def read_section_commands(heading: str) -> list[str]:
     return [re.sub(r" --set backup\.target=\S+|--recovery-key \S+ (?=--credentials)", "", line) for line in commands]
 
 
+def read_rolling_commands() -> list[str]:
+    """Return the commands of an upgrade that follow its first status."""
+    return pages.read_upgrade_commands("On Kubernetes")[1:]
+
+
+def check_upgrade(cluster: Cluster) -> str:
+    """Run the status with which an upgrade begins, and return its output."""
+    return cluster.type(pages.read_upgrade_commands("On Kubernetes")[0])
+
+
 def install(cluster: Cluster, founding: str = "", values: str = "", prepared: Sequence[str] = ()) -> None:
     """Install with further options for ``keystead init`` and for Helm, where only confined pods may run."""
     init, create, *applying, helm, delete = read_section_commands("Run Keystead on Kubernetes")
@@ -64,6 +74,7 @@ def unpack_last_release(cluster: Cluster) -> None:
 
 
 def install_last_release(cluster: Cluster, founding: str = "", values: str = "") -> None:
+    """Install the last release, and take the first step of an upgrade, without which the new chart refuses."""
     unpack_last_release(cluster)
     cluster.type(
         f"PYTHONPATH=$PWD/program {PLAIN_INIT} --database-password-file password {founding}",
@@ -74,6 +85,7 @@ def install_last_release(cluster: Cluster, founding: str = "", values: str = "")
         f"--set image=REGISTRY/keystead:LAST --set-file database.authority=database.crt {values}",
         DELETE_FIRST_FILES,
     )
+    check_upgrade(cluster)
 
 
 def run_as_client(cluster: Cluster, *commands: str) -> str:

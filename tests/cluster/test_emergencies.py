@@ -66,18 +66,20 @@ def follow_procedure(cluster: Cluster, commands: list[str], *preparing: str) -> 
 def test_the_last_release_returns_before_and_after_the_upgrade_is_finished(cluster: Cluster) -> None:
     operating.unpack_last_release(cluster)
     install(cluster, "LAST", *ENTER_OLD_CHECKOUT)
-    drill, *restoring = read_commands("Go back after you have finished")
+    drill, *restoring = read_commands("Restore the old version on Kubernetes", "upgrade.md")
     retry_slowly(lambda: cluster.type(*ENTER_OLD_CHECKOUT, drill))
     before = datetime.now(UTC).isoformat()
 
-    begin, wait, *finishing = read_commands("Upgrade")
+    begin, wait, *finishing = operating.read_rolling_commands()
+    operating.check_upgrade(cluster)
     cluster.type(begin, wait)
-    show_status, *going_back = read_commands("Go back before you finish")
+    show_status, *going_back = pages.read_commands("upgrade.md", "Go back on Kubernetes")
     assert "the upgrade is not finished" in cluster.attempt(show_status).stdout
     cluster.type(*(line.replace("REVISION", "1") for line in going_back))
     assert set(list_image_tags(cluster).values()) == {"LAST"}
     assert decrypt(cluster) == PLAINTEXT
 
+    operating.check_upgrade(cluster)
     cluster.type(begin, wait, *finishing)
     retry_slowly(lambda: cluster.type(drill))
     cluster.database.query("CREATE DATABASE restored")

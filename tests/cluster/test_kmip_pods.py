@@ -39,7 +39,7 @@ def test_an_installation_of_the_last_release_is_upgraded_and_gets_kmip_while_it_
     *approving, enable = cluster.type(write_objects).splitlines()
     upgraded = f"image=REGISTRY/keystead:NEW {operating.DEFAULT_CPU_REQUESTS} --timeout 15m"
     cluster.type(pages.substitute(enable, {"kmip.enabled=true": upgraded}))
-    cluster.type(read_section_commands("Upgrade")[-1])  # finishes it, which encrypted backups need
+    cluster.type(operating.read_rolling_commands()[-1])  # finishes it, which encrypted backups need
 
     with operating.record_failures(cluster) as failed:
         cluster.type(*approving, enable)

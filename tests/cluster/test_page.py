@@ -78,7 +78,7 @@ def test_an_installation_is_upgraded_while_it_serves_and_then_removed(cluster: C
     poll_until(lambda: list(cluster.nodes.disks.glob("*/journal/*.sqlite")), "a copy of the journal on a volume")
     assert "archiver.destinations" in expect_failure(cluster, f"{UPGRADE_COMMAND} --set archiver.enabled=true")
 
-    begin, wait, go_on, wait_again, finish = read_section_commands("Upgrade")
+    begin, wait, go_on, wait_again, finish = operating.read_rolling_commands()
     with operating.record_failures(cluster) as failed:
         cluster.type(begin, wait)
         assert [name for name, version in list_image_tags(cluster).items() if version != "NEW"] == [MODULES[0]]
@@ -105,10 +105,12 @@ def test_an_upgrade_is_rolled_back_and_nodes_are_drained_while_it_serves(cluster
     assert cluster.type(f"{of_module} 'jsonpath={{.metadata.annotations.team}}'") == "keys"
     printing = "python -c 'import os; print(os.environ[\"TZ\"])'"
     assert cluster.type(f"{NAMESPACED_KUBECTL} exec {MODULES[0]} --container module -- {printing}") == "UTC"
-    begin, wait, *_ = read_section_commands("Upgrade")
+    begin, wait, *_ = operating.read_rolling_commands()
     with operating.record_failures(cluster) as failed:
         cluster.type(begin, wait)
-        _status, *going_back = read_section_commands("Go back before you finish")  # both images have the same version
+        _status, *going_back = pages.read_commands(
+            "upgrade.md", "Go back on Kubernetes"
+        )  # both images have the same version
         cluster.type(*(line.replace("REVISION", "1") for line in going_back))
         assert set(list_image_tags(cluster).values()) == {"TAG"}
         cluster.type(make_eviction_command(MODULES[1]))
@@ -166,7 +168,7 @@ def test_a_file_of_the_last_releases_nightly_job_is_restored_into_an_empty_clust
             f"{NAMESPACED_KUBECTL} create job --from=cronjob/keystead-backup backup-now",
             f"{NAMESPACED_KUBECTL} wait job/backup-now --for=condition=Complete --timeout=10m",
         )
-        assert "backup.enabled=false" in expect_failure(lost, read_section_commands("Upgrade")[0])
+        assert "backup.enabled=false" in expect_failure(lost, operating.read_rolling_commands()[0])
         operating.copy_backups(lost)
         lost.type("mv backups/keystead-*.age FILE.age")
         operating.copy_recovery_files(lost, tmp_path / "safe", "FILE.age", "medium", "passphrase")
@@ -203,7 +205,7 @@ def test_the_last_release_is_upgraded_while_it_serves_and_then_fetches_keys_thro
     operating.install_last_release(cluster, "--issuer-host login.example", values)
     encrypt(cluster)
     before = operating.list_volumes(cluster)
-    begin, wait, go_on, wait_again, finish = read_section_commands("Upgrade")
+    begin, wait, go_on, wait_again, finish = operating.read_rolling_commands()
     with operating.record_failures(cluster) as failed:
         cluster.type(f"{begin} {operating.DEFAULT_CPU_REQUESTS} {prepare_fetcher_options(cluster)}", wait)
         assert [name for name, version in list_image_tags(cluster).items() if version != "NEW"] == [MODULES[0]]
@@ -243,29 +245,25 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         install_version_0_2(cluster)
         encrypt(cluster)
         before = operating.list_volumes(cluster)
-        (script,) = pages.read_commands("upgrade-from-older-versions.md", "From version 0.2 on Kubernetes")
+        (script,) = pages.read_commands("upgrade.md", "From version 0.2 on Kubernetes")
         assert "need their volumes" in expect_failure(cluster, script[script.index("helm upgrade") :])
         assert "replicas=1" in expect_failure(
             cluster, pages.substitute(script, {"--set authentication.replicas=1": ""})
         )
         assert not cluster.nodes.stopped
 
-        with operating.record_failures(cluster):
-            # Helm passes the rehearsal, and fails when the pods have lost their controllers.
-            (cluster.desk / "interrupted").write_text('[ "$1" = --dry-run=server ]')
-            assert cluster.attempt("deploy/helm/upgrade-from-0.2 kms sh interrupted").returncode != 0
-            cluster.type(script, read_section_commands("Upgrade")[1])
+        assert "cannot roll" in operating.check_upgrade(cluster)
+        # Helm passes the rehearsal, and fails when the pods are gone.
+        (cluster.desk / "interrupted").write_text('[ "$1" = --dry-run=server ]')
+        assert cluster.attempt("deploy/helm/upgrade-from-0.2 kms sh interrupted").returncode != 0
+        assert not cluster.nodes.get_running_pods()
+        cluster.type(script, operating.read_rolling_commands()[1])
         assert set(list_image_tags(cluster).values()) == {"NEW"}
         moved = {name.removesuffix("-0") if "module" in name else name: one for name, one in before.items()}
         assert operating.list_volumes(cluster) == moved
         policies = cluster.type("kubectl get persistentvolumes --output 'jsonpath={..persistentVolumeReclaimPolicy}'")
         assert set(policies.split()) == {"Delete"}
-        modules = [(name, {*filter(lambda one: "module" in one, ready)}) for name, ready in cluster.nodes.stopped]
-        assert [one for one in modules if "module" in one[0]] == [
-            ("keystead-module-1-0", {"keystead-module-2-0"}),
-            ("keystead-module-2-0", {"keystead-module-1"}),
-        ]
-        cluster.type(read_section_commands("Upgrade")[-1])
+        cluster.type(operating.read_rolling_commands()[-1])
         assert decrypt(cluster) == PLAINTEXT
         operating.back_up_to_volume(cluster)
         operating.copy_backups(cluster)

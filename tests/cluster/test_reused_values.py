@@ -10,6 +10,8 @@ from itertools import count
 import pytest
 import yaml
 
+from keystead.admin.provision.upgrade.cluster_upgrade import FLOOR_ANNOTATION
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from tests.acceptance.network import Network
 from tests.acceptance.service import REPOSITORY
 from tests.cluster.control_plane import find_program, poll_until, run_control_plane
@@ -57,14 +59,23 @@ def upgrade(run, chart, *options):
     return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(manifest) if one}
 
 
+def record_floor(run):
+    """Do what ``keystead upgrade status`` does when it has found that the data can roll."""
+    run("kubectl", "annotate", "statefulset", "keystead-coordinator", f"{FLOOR_ANNOTATION}={MIN_WRITTEN_FORMAT_LEVEL}")
+
+
 @pytest.mark.parametrize("archive", RELEASED_CHARTS, ids=lambda archive: archive.parent.name)
 def test_new_values_get_their_defaults_and_chosen_values_are_kept(run, archive, tmp_path):
     shutil.unpack_archive(archive, tmp_path)
     chosen = "cryptography.replicas=3,networkPolicy.enabled=false,modules.resources.limits=null"
     run("helm", "install", "keystead", tmp_path / "keystead", "--set", chosen)
     if archive.parent.name == "2":
-        run("kubectl", "delete", "statefulsets", "--all", "--cascade=foreground")  # upgrade-from-0.2 replaces these
+        run("kubectl", "delete", "statefulsets", "--all", "--cascade=foreground")  # as upgrade-from-0.2 does
         run("kubectl", "delete", "persistentvolumeclaims", "--all")
+    else:
+        with pytest.raises(AssertionError, match=r"only version 0\.11 with a finished upgrade.* upgrade status"):
+            upgrade(run, CHART, "--reset-then-reuse-values")
+        record_floor(run)
     destinations = yaml.safe_load((tmp_path / "keystead" / "values.yaml").read_text())["networkPolicy"]
     # Reused values keep an earlier default, as they should. Setting it makes the two kinds of upgrade comparable.
     ranges = [f"networkPolicy.{name}.cidr=" for name, value in destinations.items() if isinstance(value, dict)]
@@ -81,6 +92,7 @@ def test_an_upgrade_with_the_nightly_job_changes_nothing_and_says_what_to_set(ru
     shutil.unpack_archive(REPOSITORY / "tests/releases/11/chart.tar.xz", tmp_path)
     run("kubectl", "create", "configmap", "keystead-configuration", "--from-literal=installation.toml=")
     run("helm", "install", "keystead", tmp_path / "keystead", "--set=backup.enabled=true")
+    record_floor(run)
     with pytest.raises(AssertionError, match="no longer has the nightly job") as refusal:
         upgrade(run, CHART, "--reset-then-reuse-values")
     assert len(yaml.safe_load(run("helm", "history", "keystead", "--output=yaml"))) == 1

@@ -1,4 +1,4 @@
-"""The section of docs/how-to/upgrade.md on skipping versions, typed into a cluster."""
+"""The section of docs/how-to/upgrade.md on older versions, typed into a cluster."""
 
 import shutil
 from pathlib import Path
@@ -14,7 +14,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.
 OLD_RELEASE = LAST_RELEASE.with_name("3")
 
 
-def test_a_reinstalled_chart_skips_a_version_and_keeps_the_keys(tmp_path: Path, images: dict[str, Image]) -> None:
+def test_an_older_version_is_refused_a_roll_and_migrates_when_the_chart_is_reinstalled(
+    tmp_path: Path, images: dict[str, Image]
+) -> None:
     shutil.unpack_archive(OLD_RELEASE / "program.tar.xz", tmp_path / "program")
     old_image = build_keystead_image(tmp_path / "program" / "keystead")
     with run_cluster(tmp_path / "cluster", images | {"REGISTRY/keystead:OLD": old_image}) as cluster:
@@ -30,8 +32,14 @@ def test_a_reinstalled_chart_skips_a_version_and_keeps_the_keys(tmp_path: Path, 
         operating.encrypt(cluster)
         volumes = operating.list_volumes(cluster)
 
-        cluster.type(*pages.read_commands("upgrade.md", "Skip versions on Kubernetes"))
-        cluster.type(operating.read_section_commands("Upgrade")[-1])
+        printed = operating.check_upgrade(cluster)
+        assert "only a backup from before it leads back" in printed
+        assert "uninstall the chart" in printed
+        rolling, *_, finishing = operating.read_rolling_commands()
+        assert "only version 0.11 with a finished upgrade" in cluster.attempt(rolling).stderr
+        assert set(operating.list_image_tags(cluster).values()) == {"OLD"}
+
+        cluster.type(*pages.read_commands("upgrade.md", "Migrate on Kubernetes"), finishing)
 
         assert set(operating.list_image_tags(cluster).values()) == {"NEW"}
         assert operating.list_volumes(cluster).items() >= volumes.items()

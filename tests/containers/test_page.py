@@ -96,7 +96,7 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     engine.type(CD_COMMAND, "docker compose restart database")
     wait_until(lambda: engine.attempt(CD_COMMAND, exporting, f"aws kms list-keys {ENDPOINT}").returncode == 0)
 
-    engine.type(CD_COMMAND, *pages.read_commands(PAGE, "Upgrade"))
+    engine.type(CD_COMMAND, *pages.read_upgrade_commands("With Compose"))
     assert decrypt(engine) == old
     assert "proved" in set_up_backups(engine)
     assert "the clock is confirmed" in type_section(engine, PAGE, "Restore a backup")
@@ -159,7 +159,7 @@ def test_the_last_release_gains_backups_and_an_archive_and_returns(engine: Engin
     engine.type(enter_old_checkout, keygen, job, "cp recovery.key ../../../checkout/deploy/container")
     engine.type("ls /mnt/backup > ~/disks/before-upgrade")
 
-    *upgrading, finishing = read_commands("Upgrade")
+    *upgrading, finishing = pages.read_upgrade_commands("With Compose")
     engine.type(CD_COMMAND, "unset KEYSTEAD_STRICT", *upgrading, job)
     assert decrypt(engine) == old
     steps = read_next_steps(engine, "--check")
@@ -175,7 +175,7 @@ def test_the_last_release_gains_backups_and_an_archive_and_returns(engine: Engin
     type_section(engine, PAGE, "Archive the audit trails")
     wait_until(lambda: engine.type("find /mnt/archive -name '*.log*'"))
 
-    showing, *leaving, returning, version, listing = read_commands("Go back before you finish")
+    showing, *leaving, returning, version, listing = read_commands("Go back with Compose", "upgrade.md")
     assert "upgrade finish" in engine.attempt(CD_COMMAND, f"{showing} 2>&1").stdout
     engine.type(CD_COMMAND, *leaving)
     assert f"keystead {old_version}" in engine.type(enter_old_checkout, returning, version, listing)
@@ -184,7 +184,7 @@ def test_the_last_release_gains_backups_and_an_archive_and_returns(engine: Engin
     assert "\nproblem:" not in engine.type(enter_old_checkout, "docker compose run --rm init status")
 
     engine.type(CD_COMMAND, *upgrading, finishing, *read_commands("Back up"))
-    *stopping, building = read_commands("Go back after you have finished")
+    *stopping, building = read_commands("Restore the old version with Compose", "upgrade.md")
     engine.type(CD_COMMAND, *stopping, "cd /mnt/backup", "ls | grep -vxFf ~/disks/before-upgrade | xargs rm -r")
     engine.type(enter_old_checkout, building, *read_commands("Restore a backup", old_page))
     assert old_version in engine.type(CD_COMMAND, "docker compose exec coordinator keystead --version")

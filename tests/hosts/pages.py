@@ -71,11 +71,16 @@ def substitute(command: str, values: dict[str, str]) -> str:
     return command
 
 
+def read_upgrade_commands(heading: str) -> list[str]:
+    """Return the commands of a section of the upgrade guide. ``upgrade status`` may exit with 6."""
+    commands = read_commands("upgrade.md", heading)
+    return [f"({command} || test $? = 6)" if "upgrade status" in command else command for command in commands]
+
+
 def read_upgrade_script() -> str:
     """Return the commands that back up and upgrade one host under systemd, up to the one that finishes."""
     backup = find_inline_code("upgrade.md", "Upgrade and downgrade", "keystead backup now")
-    steps = find_commands("upgrade.md", "Under systemd", "install", "principal check", "upgrade host", "upgrade finish")
-    return "\n".join([backup, *steps])
+    return "\n".join([backup, *read_upgrade_commands("Under systemd")])
 
 
 def read_restore_script() -> str:

@@ -1,4 +1,4 @@
-"""Hosts of the last release get this version and go back while clients work, and their database gets a newer one."""
+"""Hosts of the last release get this version and go back while clients work. Older ones migrate after a stop."""
 
 import subprocess
 from pathlib import Path
@@ -6,7 +6,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.released import ReleasedInstallation, assert_responses_are_unchanged
 from tests.acceptance.service import REPOSITORY
@@ -21,7 +20,6 @@ from tests.postgresql import find_program_directory
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(2_400)]
 
 PAGE = "upgrade.md"
-OLDER_VERSIONS_PAGE = "upgrade-from-older-versions.md"
 START_COMMAND = "systemctl daemon-reload && systemctl enable --now keystead.target"
 FIRST_RELEASE = REPOSITORY / "tests" / "releases" / "1" / "installation.tar.xz"
 MANUAL_INSTALL_SCRIPT = r"""
@@ -82,8 +80,9 @@ def list_running_program_directories(host: Machine) -> set[str]:
 
 
 def upgrade(site: Site, load: Load, host: Machine) -> None:
-    installing, _, upgrading, *_ = pages.read_commands(PAGE, "Under systemd")
+    installing, showing, _, upgrading, _ = pages.read_commands(PAGE, "Under systemd")
     site.type_command(host, f"cd {images.CHECKOUT} && {installing}")
+    assert f"next: {upgrading}" in host.try_run(showing).stdout
     with load.report_errors(f"{host.name} is upgraded"):
         site.type_command(host, upgrading)
     assert "/opt/keystead" not in list_running_program_directories(host)
@@ -104,7 +103,7 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, imag
     first, second, third = hosts = set_up_hosts_with_old_release(
         site, images.build_release_image(tmp_path / "disk", image)
     )
-    _, checking, _, showing, finishing = pages.read_commands(PAGE, "Under systemd")
+    _, showing, checking, _, finishing = pages.read_commands(PAGE, "Under systemd")
     going_back, undoing = pages.find_commands(PAGE, "Go back under systemd", "--back", "undo")
     old = Ciphertext(site)
     with run_load(site) as load:
@@ -134,67 +133,34 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, imag
         with load.report_errors("the upgrade is finished"):
             site.type_command(second, find_printed_command(second.try_run(showing).stdout, finishing) + " --yes")
         assert "was finished" in third.try_run(going_back).stdout
-        site.type_section(first, OLDER_VERSIONS_PAGE, "From version 0.2 or earlier")
     for one in (old, mixed, new):
         one.require_decrypted()
 
 
-def test_hosts_with_their_own_database_get_a_safe_patroni_and_keep_it(site: Site, image: Disk, tmp_path: Path) -> None:
-    hosts = own_database.set_up_three_hosts(site, images.build_release_image(tmp_path / "disk", image, release="3"))
-    upgrading, going_back = "keystead upgrade host", "keystead upgrade host --back"
-    old, servers = Ciphertext(site), own_database.wait_for_healthy_cluster(site)
-    for host in hosts:
-        site.type_command(host, f"cd {images.CHECKOUT} && deploy/systemd/install")
-    primary = servers["primary"]
-    wait_for_status(primary, "may run a Patroni that loses keys")
-    assert "would skip version 0.4.0" in primary.try_run(upgrading).stdout
-    # The last release pins the same Patroni as this version, so the older one poses as the last release.
-    last_release = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
-    for host in hosts:
-        host.run(f"sed -i s/0.3.0/{last_release}/ /opt/keystead/lib/python*/site-packages/keystead/__init__.py")
-    assert "run a version of Patroni that is too old" in primary.try_run(upgrading).stdout
-    assert list_running_program_directories(primary) == {"/opt/keystead"}
-
-    with run_load(site) as load:
-        for host in (servers["standby"], servers["synchronous"]):
-            with load.report_errors(f"the standby's {host.name} is upgraded"):
-                site.type_command(host, upgrading)
-            wait_for_status(host, f"the server on {primary.name} runs Patroni 3")
-        assert own_database.wait_for_healthy_cluster(site)["primary"] is primary
-        with load.report_errors("the primary's host is upgraded"):
-            assert "has handed over" in site.type_command(primary, upgrading)
-    assert "Patroni" not in primary.try_run("keystead status").stdout
-    assert own_database.query(primary, "SHOW max_slot_wal_keep_size") == "1GB"
-
-    site.type_command(primary, going_back)
-    primary.run("systemctl restart keystead-database-server")
-    own_database.wait_for_healthy_cluster(site)
-    assert {program.partition("-4.")[0] for program in list_running_program_directories(primary)} == {
-        "/opt/keystead",
-        "/opt/keystead-patroni",
-    }
-    Ciphertext(site).require_decrypted()
-
-    site.type_command(primary, f"/opt/keystead-[0-9]*/bin/{upgrading}")
-    with run_load(site) as load, load.report_errors("the upgrade is finished, and roles get their own users"):
-        retry_until_success(lambda: site.type_command(primary, "keystead upgrade finish --yes"))
-        own_database.wait_for_service_users(site)
-    for one in (old, Ciphertext(site)):
-        one.require_decrypted()
-
-
-def test_hosts_with_their_own_database_skip_a_version(site: Site, image: Disk, tmp_path: Path) -> None:
+def test_older_hosts_are_refused_a_roll_and_migrate_after_a_stop(site: Site, image: Disk, tmp_path: Path) -> None:
+    """Their database gets a safe Patroni on the way."""
     own_database.set_up_three_hosts(site, images.build_release_image(tmp_path / "disk", image, release="3"))
     old, servers = Ciphertext(site), own_database.wait_for_healthy_cluster(site)
-    installing, checking, *_, finishing = pages.read_commands(PAGE, "Under systemd")
-    skipping = pages.read_commands(PAGE, "Skip versions under systemd")
-    for command in (f"cd {images.CHECKOUT} && {installing}", checking, *skipping):
-        for standing in ("standby", "synchronous", "primary"):
-            site.type_command(servers[standing], command)
+    installing, showing, checking, upgrading, finishing = pages.read_commands(PAGE, "Under systemd")
+    hosts = [servers[standing] for standing in ("standby", "synchronous", "primary")]
+    for host in hosts:
+        site.type_command(host, f"cd {images.CHECKOUT} && {installing}")
+        status = host.try_run(showing).stdout
+        assert "only a backup from before it leads back" in status
+        site.type_command(host, checking)
+        assert "nothing was changed" in host.try_run(upgrading).stdout
+        assert list_running_program_directories(host) == {"/opt/keystead"}
+    advised = status.rpartition("before the next: ")[2].strip().split("; ")
+    assert advised == pages.read_commands(PAGE, "Migrate under systemd")
+    for command in advised:
+        for host in hosts:
+            site.type_command(host, command)
     for host in site.hosts.values():
         wait_for_status(host, "4, 4 of them live")
         assert "/opt/keystead" not in list_running_program_directories(host)
     primary = own_database.wait_for_healthy_cluster(site)["primary"]
+    assert "Patroni" not in primary.try_run("keystead status").stdout
+    assert "the data was migrated" in primary.try_run(f"{upgrading} --back").stdout
     retry_until_success(lambda: site.type_command(primary, f"{finishing} --yes"))
     own_database.wait_for_service_users(site)
     for one in (old, Ciphertext(site)):
@@ -207,11 +173,10 @@ def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: 
     host.run("tar --extract --xz", FIRST_RELEASE.read_bytes())
     host.run("tar --extract --xz", Path(__file__).with_name("units-0.1.tar.xz").read_bytes())
     host.run(MANUAL_INSTALL_SCRIPT)
-    site.type_section(host, OLDER_VERSIONS_PAGE, "From version 0.1.0 under systemd")
-    *_, showing, finishing = pages.read_commands(PAGE, "Under systemd")
+    site.type_section(host, PAGE, "From version 0.1.0 under systemd")
+    _, showing, *_, finishing = pages.read_commands(PAGE, "Under systemd")
     wait_for_status(host, "2, 2 of them live")
     site.type_command(host, find_printed_command(host.try_run(showing).stdout, finishing) + " --yes")
-    site.type_section(host, OLDER_VERSIONS_PAGE, "From version 0.2 or earlier")
     region = next(iter(released.then["keys"]))
     calls = [one for one in released.then["calls"] if one["region"] == region]
     with host.network.enter():

@@ -53,7 +53,7 @@ class KubernetesLayout:
         if self._begins_with_last_release:
             operating.install_last_release(self._cluster, founding, "--set kmip.enabled=true,kmip.replicas=1")
             _, setup = read_commands("Back up")
-            finish = read_commands("Upgrade")[-1]
+            finish = operating.read_rolling_commands()[-1]
             self._cluster.type(secret, _CREATE_ARCHIVE_SECRET, _UPGRADE, _WAIT, finish, setup)
         else:
             restrict = "kubectl label namespace kms pod-security.kubernetes.io/enforce=restricted"

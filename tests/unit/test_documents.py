@@ -27,7 +27,7 @@ DOCUMENTS = sorted(
 RECORDS = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 EXTERNAL_LINK_PREFIXES = ("https://", "mailto:")
-UPGRADE_PAGES = {"upgrade.md", "upgrade-from-older-versions.md", "breaking-changes.md"}
+UPGRADE_PAGES = {"upgrade.md", "breaking-changes.md"}
 MANUAL_PAGES = [
     page
     for page in sorted((ROOT / "docs").rglob("*.md"))
@@ -242,14 +242,6 @@ def test_the_changelog_announces_the_breaking_changes_of_each_version() -> None:
             assert f"breaking-changes.md#version-{major}{minor})" in section
             announced.append(f"{major}.{minor}")
     assert announced == listed
-
-
-def test_the_changelog_leads_users_of_each_older_version_to_their_steps() -> None:
-    page = (ROOT / "docs/how-to/upgrade-from-older-versions.md").read_text()
-    minors = re.findall(r"^## From version 0\.(\d) or earlier", page, re.MULTILINE)
-    linked = re.findall(r"older-versions\.md#from-version-0(\d)-or-earlier", (ROOT / "CHANGELOG.md").read_text())
-    assert minors
-    assert linked == minors
 
 
 def test_no_format_level_belongs_to_a_later_version() -> None:

@@ -11,7 +11,7 @@ from keystead.host import service_names
 from keystead.host.advice import is_among
 
 DIRECT_COMMANDS: Final = (
-    *("status", "host admit", "shred finish"),
+    *("status", "host admit", "shred finish", "upgrade status"),
     *("backup setup", "backup recipient", "backup drill", "backup fetch", "restore"),
 )
 """These run on the operator's computer, and ask for the selected cluster themselves."""
@@ -24,7 +24,7 @@ LOCAL_COMMANDS: Final = (
 POD_COMMANDS: Final = {
     service_names.COORDINATOR_SERVICE: (
         *("domain status", "domain install", "domain request undelete-keys", "domain request discard-damaged"),
-        *("upgrade status", "upgrade finish", "upgrade undo", "repository losses", "repository recover"),
+        *("upgrade finish", "upgrade undo", "repository losses", "repository recover"),
         *("shred receipt", "backup now", "backup list", "repository confirm-clock", "take-over"),
     ),
     service_names.AUTHENTICATION_SERVICE: (

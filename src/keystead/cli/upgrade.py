@@ -12,7 +12,7 @@ app = typer.Typer(name="upgrade", help="Upgrade without downtime, or roll an upg
 
 @app.command("status")
 def show_upgrade_status(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
-    """Show which older version you can still roll back to. Exits with 6 until the upgrade is finished."""
+    """Show what an upgrade would refuse or end, and its next step. Exits with 6 until the upgrade is finished."""
     from keystead.admin.provision.upgrade.format_upgrade import show_upgrade
 
     raise typer.Exit(show_upgrade(data, as_json=as_json))

@@ -31,9 +31,9 @@ def test_the_stored_sql_matches_the_rendered_revisions(folder: str) -> None:
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
 def test_revisions_leave_the_last_release_working(engine: str) -> None:
-    """Since the first release, they only add what it can do without, and can be undone."""
+    """Since the first release, they only add what it can do without. Those after the floor can be undone."""
     later = {name: script for name, script in render_directory(engine).items() if name > "0006"}
-    assert render_directory(f"{engine}_downgrades").keys() == later.keys()
+    assert render_directory(f"{engine}_downgrades").keys() == {name for name in later if name > "0020"}
     harmless = r"CREATE (TABLE|INDEX)|UPDATE alembic_version|ALTER TABLE \w+ ADD COLUMN ((?!.*NOT NULL)|.*DEFAULT)"
     statements = [one.strip() for one in re.sub("--.*", "", "".join(later.values())).split(";") if one.strip()]
     assert [one for one in statements if not re.match(harmless, one)] == []
@@ -108,12 +108,12 @@ def test_attachments_are_kept_outside_of_the_index(tmp_path: Path, monkeypatch: 
     ]
 
 
-def test_earlier_versions_use_the_database_until_the_upgrade_is_finished(
+def test_the_last_release_uses_the_database_until_the_upgrade_is_finished(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Version 0.1.0 knows the revisions up to 0006, and reads one row of ``alembic_version``."""
+    """Version 0.11 knows the revisions up to 0020."""
     path = tmp_path / "repository.sqlite"
-    _write(tmp_path, {name: script for name, script in STORED_SCRIPTS.items() if name <= "0006"})
+    _write(tmp_path, {name: script for name, script in STORED_SCRIPTS.items() if name <= "0020"})
 
     def start_earlier_version() -> str:
         with monkeypatch.context() as before:
@@ -135,38 +135,29 @@ def test_earlier_versions_use_the_database_until_the_upgrade_is_finished(
         with open_read_only(path) as connection:
             return connection.execute("SELECT name, replace(sql, char(10), '') FROM sqlite_master").fetchall()
 
-    assert start_earlier_version() == "0006"
+    assert start_earlier_version() == "0020"
     before = made()
     assert not undo_upgrade(path)
     upgrade(path)
     assert undo_upgrade(path)
     assert made() == before
-    assert start_earlier_version() == "0006"
+    assert start_earlier_version() == "0020"
     for _ in range(2):
         upgrade(path)
-        assert asyncio.run(level()) == 1
-        assert start_earlier_version() == "0006"
-    assert asyncio.run(level(2)) == 2
+        assert asyncio.run(level()) == 11
+        assert start_earlier_version() == "0020"
+    assert asyncio.run(level(12)) == 12
     with pytest.raises(OperatorError, match="this version of Keystead does not support"):
         start_earlier_version()
-    assert undo_upgrade(path)  # for version 0.2.0, whose level this is
-    upgrade(path)
-    assert asyncio.run(level(3)) == 3
-    assert undo_upgrade(path)  # for version 0.3.0
-    upgrade(path)
-    assert asyncio.run(level(4)) == 4
-    assert undo_upgrade(path)  # for version 0.4.0
-    upgrade(path)
-    assert asyncio.run(level(5)) == 5
-    assert undo_upgrade(path)  # for version 0.5.0
-    upgrade(path)
-    assert asyncio.run(level(6)) == 6
-    for next_level in (7, 8, 9, 10, 11, 12):
-        assert undo_upgrade(path)  # for the version of the level before
-        upgrade(path)
-        assert asyncio.run(level(next_level)) == next_level
     assert not undo_upgrade(path)
     assert asyncio.run(level(2)) == 12
+
+
+def test_an_unfinished_upgrade_to_the_last_release_is_not_undone() -> None:
+    """The scripts for it are gone, and the others would raise the level without a migration."""
+    downgrades = schema.load_revisions("sqlite_downgrades")
+    assert schema.list_downgrade_scripts(["0018", "0020"], downgrades) == []
+    assert schema.list_downgrade_scripts(["0020", "0021"], downgrades)
 
 
 def test_an_upgrade_that_fails_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,6 +22,9 @@ kind: StatefulSet
 metadata:
   name: keystead-{{ .component }}
   labels: {{- include "keystead.labels" . | nindent 4 }}
+  {{- if eq .component "coordinator" }}
+  annotations: {keystead/min-format-level: "11"} # lets the next upgrade roll: see refusals.yaml
+  {{- end }}
 spec:
   serviceName: {{ index .hosts 0 }}
   replicas: {{ len .hosts }}

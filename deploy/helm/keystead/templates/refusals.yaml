@@ -2,7 +2,7 @@
 {{- /* An installation goes on, because it may be a restore with saved values. Its check fails without a target. */}}
 {{- if and .Values.backup.enabled .Release.IsUpgrade }}
 {{- $values := empty .Values.backup.target | ternary "backup.enabled=false,backup.target=TARGET, where TARGET is s3://BUCKET/PREFIX or pvc://CLAIM" "backup.enabled=false" }}
-{{- fail (printf "the chart no longer has the nightly job of backup.enabled: add --set %s. The job's volume and its files stay. See \"Replace the nightly job\" in docs/how-to/kubernetes-upgrade.md" $values) }}
+{{- fail (printf "the chart no longer has the nightly job of backup.enabled: add --set %s. The job's volume and its files stay. See \"Replace the nightly job\" in docs/how-to/upgrade.md" $values) }}
 {{- end }}
 
 {{- /* Rejects changes that would stop pods. These checks need a cluster, so "helm template" skips them. */}}
@@ -12,7 +12,7 @@
 {{- fail (printf "the domain was founded with more than %v modules: set modules.count to their number" $.Values.modules.count) }}
 {{- end }}
 {{- if and (eq (int $.Values.authentication.replicas) 2) (lookup "apps/v1" "StatefulSet" $.Release.Namespace "keystead-module-1") }}
-{{- fail "version 0.2 has one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade-from-older-versions.md" }}
+{{- fail "version 0.2 has one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
 {{- end }}
 {{- $configMaps := int (get . "domain-size.json" | default "{}" | fromJson).config_maps }}
 {{- if gt $configMaps (int ($.Values.domainConfigMaps | default 10)) }}
@@ -50,12 +50,19 @@
 {{- end }}
 {{- end }}
 
-{{- /* Last, because upgrade-from-0.2 continues if this is the only failed check. The claims outlive "helm uninstall". */}}
+{{- /* After the others, because upgrade-from-0.2 continues if this is the first failed check. The claims outlive "helm uninstall". */}}
 {{- range $number := untilStep 1 (int (add1 .Values.modules.count)) 1 }}
 {{- $name := printf "keystead-module-%d" $number }}
 {{- $former := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s-0" $name) }}
 {{- $present := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s" $name) }}
 {{- if or (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name) (and $former (not $present)) }}
-{{- fail "the modules of version 0.2 need their volumes under new names: see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade-from-older-versions.md" }}
+{{- fail "the modules of version 0.2 need their volumes under new names: see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
+{{- end }}
+{{- end }}
+
+{{- /* Helm cannot read the format level in the database. "keystead upgrade status" can, and then sets this annotation. */}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "keystead-coordinator" }}
+{{- if lt (dig "metadata" "annotations" "keystead/min-format-level" "0" . | atoi) 11 }}
+{{- fail (printf "only version 0.11 with a finished upgrade can run beside this version. To check that, run this with the new version, and follow its steps: keystead --namespace %s upgrade status" $.Release.Namespace) }}
 {{- end }}
 {{- end }}

@@ -50,21 +50,17 @@ class Cluster(msgspec.Struct, frozen=True):
         """Return a ``kubectl`` command to advise."""
         return shlex.join(("kubectl", *self.options, *words))
 
-    def run(self, *words: str, content: bytes = b"") -> bytes:
-        """Run ``kubectl`` with ``content`` as its input, and return its output."""
+    def run(self, *words: str, content: bytes = b"", other_status: int = 0) -> bytes:
+        """Run ``kubectl`` with ``content`` as its input, and return its output. ``other_status`` is no failure."""
         try:
             result = subprocess.run(  # noqa: S603 - no shell
                 self._build_command(*words), input=content, capture_output=True, check=False, timeout=_TIMEOUT_SECONDS
             )
         except subprocess.TimeoutExpired:
             raise self._build_error(f"kubectl {words[0]}", b"it did not finish in time") from None
-        if result.returncode:
+        if result.returncode not in {0, other_status}:
             raise self._build_error(f"kubectl {words[0]}", result.stderr)
         return result.stdout
-
-    def execute(self, pod: str, container: str, *words: str) -> bytes:
-        """Run a ``keystead`` command in a container, and return its output."""
-        return self.run("exec", pod, "--container", container, "--", "keystead", *words)
 
     @contextmanager
     def connect(self, pod: str, container: str) -> Iterator[Pipe]:
@@ -115,10 +111,14 @@ class Cluster(msgspec.Struct, frozen=True):
             raise UnreachableError(f"no {role} pod is running", f"see {self.format_command('get', 'pods')}")
         return max(running, key=lambda pod: pod.is_ready)
 
+    def list_workloads(self) -> list[dict[str, Any]]:
+        """Return the StatefulSets and Deployments."""
+        output = self.run("get", "statefulsets,deployments", "--output", "json")
+        return cast("list[dict[str, Any]]", msgspec.json.decode(output)["items"])
+
     def count_replicas(self) -> dict[str, int]:
         """Return how many pods each StatefulSet and Deployment should have."""
-        items = msgspec.json.decode(self.run("get", "statefulsets,deployments", "--output", "json"))["items"]
-        return {item["metadata"]["name"]: item["spec"]["replicas"] for item in items}
+        return {item["metadata"]["name"]: item["spec"]["replicas"] for item in self.list_workloads()}
 
     def fetch_object(self, kind: str, name: str) -> dict[str, Any] | None:
         """Return an object; None if it does not exist."""

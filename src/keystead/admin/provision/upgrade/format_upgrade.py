@@ -1,4 +1,4 @@
-"""``keystead upgrade``: shows the format level of an installation, and raises it (``spec/format-level.md``)."""
+"""``keystead upgrade``: shows the format level and what an upgrade ends, and raises it (``spec/format-level.md``)."""
 
 import asyncio
 import time
@@ -6,15 +6,17 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from keystead import errors
+from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
-from keystead.admin.provision.upgrade import new_defaults
-from keystead.admin.repository.clock import require_confirmed_clock, require_no_key_held
+from keystead.admin.provision.upgrade import host_survey, new_defaults
+from keystead.admin.provision.upgrade.cluster_upgrade import examine_cluster
+from keystead.admin.provision.upgrade.forecast import FLOOR_VERSION, GUIDE, UpgradeFacts, is_older
+from keystead.admin.provision.upgrade.report import ProcessReport, UpgradeReport, describe_upgrade
 from keystead.backup.state.continuous_files import request_full_backup
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.host.advice import get_layout
 from keystead.host.data_directory import DOMAIN_DIRECTORY, REGIONS_DIRECTORY, DataDirectory, locate_repository
@@ -23,9 +25,9 @@ from keystead.host.layout import LayoutName
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
-from keystead.identifiers import MIN_FORMAT_LEVEL_FOR_VERSION_4_KEY_IDS
-from keystead.output.formatting import create_table, format_command
-from keystead.output.printing import create_console
+from keystead.output.formatting import format_command
+from keystead.output.printing import print_result
+from keystead.output.result import Remark, Result
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines import engine
 from keystead.transport.clients.coordinator_client import fetch_format_levels
@@ -34,54 +36,35 @@ from keystead.transport.unix import UnixNetwork
 _MAX_WAIT_FOR_COORDINATOR_SECONDS: Final = 5.0
 """How long to wait for the coordinator to write the level to the domain directory, which it does once a second."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
-_MIN_FORMAT_LEVEL_FOR_HOLDS: Final = 7
-_MIN_FORMAT_LEVEL_FOR_DISUSE_HOLDS: Final = 8
-_MIN_FORMAT_LEVEL_FOR_LOSS_HOLDS: Final = 9
-_MIN_FORMAT_LEVEL_AFTER_EMAIL_CHANGE: Final = 12
-
-
-class ProcessReport(msgspec.Struct, frozen=True):
-    """A module or service in the JSON output."""
-
-    name: str
-    level: int
-    """The newest format level that the process can read; 0 if it does not respond."""
-
-
-class UpgradeReport(msgspec.Struct, frozen=True):
-    """The JSON output of ``keystead upgrade status``."""
-
-    level: int
-    newest: int
-    finished: bool
-    oldest_version: str
-    """The oldest version that can be started on this data."""
-    processes: list[ProcessReport]
-    """The modules, and the services that have a session with one. That excludes key store services, which have none."""
 
 
 def show_upgrade(data: Path, *, as_json: bool) -> int:
-    """Print the progress of the upgrade; return WAITING until it is finished."""
-    enter_data_directory(data.resolve())
-    report = _build_report(_query_format_levels())
-    _print_report(report, data, as_json=as_json)
+    """Print the progress of the upgrade, and what it would refuse or end; return WAITING until it is finished."""
+    if cluster := get_selected_cluster():
+        return print_result(_build_result(*examine_cluster(cluster), {}, as_json=as_json), as_json=as_json)
+    directory = data.resolve()
+    enter_data_directory(directory)
+    levels = _query_levels_of_any_version()
+    report = _build_report(levels)
     if report.finished:
-        return ExitStatus.DONE
-    if report.level < _MIN_FORMAT_LEVEL_AFTER_EMAIL_CHANGE:
-        new_defaults.announce_email_verification(Path.cwd())
+        return _print_finished(report, data, as_json=as_json)
+    # Without an answer from the coordinator, the modules may run all the same.
+    has_old_services = not report.processes or any(is_older(process.level) for process in report.processes)
+    facts = host_survey.gather_facts(data, levels.level, levels.newest, has_old_services=has_old_services)
+    report = replace(report, findings=host_survey.list_findings(directory, facts))
+    return print_result(_build_result(report, facts, _list_regions(data), as_json=as_json), as_json=as_json)
+
+
+def _query_levels_of_any_version() -> FormatLevelStatus:
+    """Ask the coordinator, or the database for data below the floor: its version may be stopped, or be 0.1.0."""
     try:
-        _require_holds_survive_rollback(report.level)
-    except errors.ForbiddenError as error:  # Helm and Compose go back without a command that could refuse
-        print_message(f"warning: do not go back yet, because {error.problem}", error.next_step)
-    return ExitStatus.WAITING
-
-
-def _require_holds_survive_rollback(level: int) -> None:
-    """Raise ForbiddenError if a version that starts on data of this format level would destroy what is held."""
-    if level < _MIN_FORMAT_LEVEL_FOR_HOLDS:
-        require_confirmed_clock(Path.cwd())
-    if level < _MIN_FORMAT_LEVEL_FOR_LOSS_HOLDS:
-        require_no_key_held(Path.cwd(), keeps_unused_keys=level >= _MIN_FORMAT_LEVEL_FOR_DISUSE_HOLDS)
+        return _query_format_levels()
+    except errors.UnreachableError:
+        with suppress(errors.OperatorError, errors.RepositoryError):
+            level = host_survey.read_level()
+            if level is not None and level < MIN_WRITTEN_FORMAT_LEVEL:
+                return FormatLevelStatus(level, 0, (), ())
+        raise
 
 
 def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
@@ -91,6 +74,11 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
     """
     enter_data_directory(data.resolve())
     report = _build_report(_query_format_levels())
+    if report.level < MIN_WRITTEN_FORMAT_LEVEL:
+        raise errors.ForbiddenError(
+            f"the upgrade cannot be finished yet, because the data still has the formats of {report.oldest_version}",
+            f"follow the steps of {format_command('upgrade', 'status', data=data)}",
+        )
     if not report.finished:
         if not yes:
             _require_confirmation(report, data)
@@ -99,7 +87,7 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
     _wait_until_format_level_is_written(report.level)
     new_defaults.replace_legacy_key(Path.cwd())
     request_full_backup(Path())
-    _print_report(report, data, as_json=as_json)
+    _print_finished(report, data, as_json=as_json)
     _advise_history_switches(data)
     return ExitStatus.DONE
 
@@ -147,14 +135,11 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     service needs them.
     """
     enter_data_directory(data.resolve())
-    coordinator_level = _query_coordinator_level()
-    if coordinator_level >= MAX_SUPPORTED_FORMAT_LEVEL:
+    if _query_coordinator_level() >= MAX_SUPPORTED_FORMAT_LEVEL:
         step = "stop it first; keys stay usable without it"
         if get_layout().name is LayoutName.KUBERNETES:  # where this command runs in the coordinator's container
-            step = "use helm rollback instead (docs/how-to/kubernetes-upgrade.md#go-back-before-you-finish)"
+            step = f"use helm rollback instead ({GUIDE}#go-back-on-kubernetes)"
         raise errors.ForbiddenError("cannot undo the upgrade while the coordinator of this version is running", step)
-    if not coordinator_level:  # an older one holds nothing, and its running time would look like a gap
-        _require_holds_survive_rollback(read_data_format_level(HostDisk(DOMAIN_DIRECTORY)))
     try:
         done = asyncio.run(engine.undo_upgrade(locate_repository(Path())))
     except errors.RepositoryUnavailable as error:
@@ -162,7 +147,7 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     if not done:
         raise errors.ForbiddenError(
             "the database has no schema changes that can be undone",
-            "to roll back a finished upgrade, restore a backup; see docs/how-to/upgrade.md",
+            f"to go back after a finished upgrade, or to a version before {FLOOR_VERSION}, see {GUIDE}#go-back",
         )
     if as_json:
         print_json({"undone": True})
@@ -172,10 +157,7 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
 
 
 def _query_coordinator_level() -> int:
-    """Return the newest format level that the running coordinator supports; 0 if none responds.
-
-    A coordinator of version 0.1.0 does not know this query and disconnects, which also gives 0.
-    """
+    """Return the newest format level that the running coordinator supports; 0 if none responds."""
     try:
         return asyncio.run(fetch_format_levels(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))).newest
     except errors.PeerUnavailable:
@@ -188,7 +170,7 @@ def _query_format_levels(raise_to: int | None = None) -> FormatLevelStatus:
     except errors.PeerUnavailable as error:
         raise errors.UnreachableError(
             f"the coordinator is not responding: {error}",
-            "upgrade the coordinator to this version of Keystead first, and make sure that it is running",
+            f"start it: {get_layout().advise_start()}",
         ) from None
     except errors.Refusal as refusal:
         raise errors.ForbiddenError(
@@ -222,32 +204,21 @@ def _require_confirmation(report: UpgradeReport, data: Path) -> None:
     )
 
 
-def _print_report(report: UpgradeReport, data: Path, *, as_json: bool) -> None:
-    if as_json:
-        print_json(report)
-        for region in DataDirectory(Path()).list_additional_regions():
-            command = format_command("upgrade", "status", data=data / REGIONS_DIRECTORY / region)
-            print_message(f"the region {region} is not included; see {command}")
-        return
-    console = create_console()
-    if report.finished:
-        console.print(f"the upgrade is finished (format level {report.level})")
-    else:
-        console.print(
-            f"the upgrade is not finished (format level {report.level} of {report.newest}): "
-            f"version {report.oldest_version} can still be started on this data"
-        )
-        if report.level < MIN_FORMAT_LEVEL_FOR_VERSION_4_KEY_IDS:
-            console.print("until it is finished, Terraform and OpenTofu can refer to new keys only by an alias")
-        table = create_table("process", "reads level")
-        for process in report.processes:
-            table.add_row(process.name, str(process.level or "no answer"))
-        console.print(table)
-        behind = [entry.name for entry in report.processes if entry.level < report.newest]
-        console.print(
-            f"next: start in this version: {', '.join(behind)}"
-            if behind
-            else f"next, once you no longer need to roll back: {format_command('upgrade', 'finish', data=data)}",
-        )
-    for region in DataDirectory(Path()).list_additional_regions():
-        console.print(f"and {region}: {format_command('upgrade', 'status', data=data / REGIONS_DIRECTORY / region)}")
+def _print_finished(report: UpgradeReport, data: Path, *, as_json: bool) -> int:
+    facts = UpgradeFacts(level=report.level, running_level=report.newest, data=data)
+    return print_result(_build_result(report, facts, _list_regions(data), as_json=as_json), as_json=as_json)
+
+
+def _list_regions(data: Path) -> dict[str, str]:
+    """Return the command that shows the upgrade of each additional region."""
+    return {
+        region: format_command("upgrade", "status", data=data / REGIONS_DIRECTORY / region)
+        for region in DataDirectory(Path()).list_additional_regions()
+    }
+
+
+def _build_result(report: UpgradeReport, facts: UpgradeFacts, regions: dict[str, str], *, as_json: bool) -> Result:
+    lines = [*describe_upgrade(report, facts), *(f"and {region}: {command}" for region, command in regions.items())]
+    omitted = [Remark(f"the region {region} is not included; see {command}") for region, command in regions.items()]
+    status = ExitStatus.DONE if report.finished else ExitStatus.WAITING
+    return Result(report=report, lines=lines, remarks=omitted if as_json else (), status=status)

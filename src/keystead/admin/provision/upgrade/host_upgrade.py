@@ -21,10 +21,10 @@ from keystead.admin.common.health import query_health
 from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.database import database_users
 from keystead.admin.provision.database.database_setup import DATABASE_SERVER_UNIT
-from keystead.admin.provision.upgrade import database_upgrade
-from keystead.admin.repository.clock import require_confirmed_clock, require_no_key_held
+from keystead.admin.provision.upgrade import database_upgrade, forecast
+from keystead.admin.provision.upgrade.memory_modules import list_memory_modules
 from keystead.backup.state import clones
-from keystead.core.format_level import VERSION_BY_LEVEL
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError
 from keystead.host import service_names
 from keystead.host.certificate_store import publish_trust
@@ -44,9 +44,6 @@ COMMAND_SYMLINK: Final = Path("/usr/local/bin/keystead")
 """The symbolic link through which operators run ``keystead``."""
 RESTART_TIMEOUT_SECONDS: Final = 120.0
 _POLL_INTERVAL_SECONDS: Final = 0.2
-_FIRST_VERSION_WITH_HOLDS: Final = "0.7.0"
-_FIRST_VERSION_WITH_DISUSE_HOLDS: Final = "0.8.0"
-_FIRST_VERSION_WITH_LOSS_HOLDS: Final = "0.9.0"
 _KEYS_UNUSABLE_MESSAGE: Final = "leaves keys unusable"
 _SERVICES_UPGRADED_FIRST: Final = (
     service_names.COORDINATOR_SERVICE,
@@ -107,7 +104,7 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
     Each service must be ready before the next is restarted.
     """
     _require_systemd_host()
-    _reject_rolling_skip(back=back)
+    _reject_roll_from_below_floor(back=back)
     # A clone has the original's name in the database cluster, so it would make the original hand over.
     upgrades_server = not back and not clones.is_clone(production.STATE_DIRECTORY)
     if upgrades_server:
@@ -171,28 +168,37 @@ def _list_running_units() -> set[str]:
     return {line.split()[0] for line in listing.splitlines()}
 
 
-def _reject_rolling_skip(*, back: bool) -> None:
-    """Raise ForbiddenError if services would run beside those of a version that is not the next or the previous one."""
-    program = _find_program(_read_previous_units() if back else _read_installed_units())
-    if not Path(program).is_file() or not sort_units_for_upgrade(_list_running_units()):
+def find_old_program() -> tuple[str, ...]:
+    """Return the command of the program that the units run, unless that is this program or is gone."""
+    installed, own = _find_program(_read_installed_units()), _find_program(systemd_units.render_units())
+    return (installed,) if Path(installed).is_file() and Path(installed).resolve() != Path(own).resolve() else ()
+
+
+def _reject_roll_from_below_floor(*, back: bool) -> None:
+    """Raise ForbiddenError if services run on data that has to be migrated first."""
+    level = read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY))
+    if level >= MIN_WRITTEN_FORMAT_LEVEL or not sort_units_for_upgrade(_list_running_units()):
         return
-    try:
-        version = _query_version(program)
-    except OperatorError:  # its Python may have been removed, and then only this command repairs the host
-        print_message(f"warning: {program} cannot run, so it is unknown whether this skips a version")
-        return
-    oldest, newest = sorted(_parse_version(each)[:2] for each in (version, keystead.__version__))
-    skipped = [release for release in VERSION_BY_LEVEL.values() if oldest < _parse_version(release)[:2] < newest]
-    if not skipped:
-        return
-    command = "keystead upgrade host --back" if back else "keystead upgrade host"
-    raise ForbiddenError(
-        f"nothing was changed: this would skip version {' and '.join(skipped)}, "
-        f"and the services of {version} and {keystead.__version__} cannot run together",
-        f"go one version at a time, or run systemctl stop 'keystead-*' on every host, then {command} on every host, "
-        "then systemctl start keystead.target. Stopping destroys root secrets that are only in memory, "
-        'so first read "Skip versions" in docs/how-to/upgrade.md',
+    old_program = find_old_program()
+    facts = forecast.UpgradeFacts(
+        level=level,
+        running_level=_query_newest_level(*old_program) if old_program else 0,
+        old_program=old_program,
+        memory_modules=list_memory_modules(production.STATE_DIRECTORY),
     )
+    raise ForbiddenError(
+        f"nothing was changed: only {forecast.FLOOR_VERSION} with a finished upgrade can run beside this version",
+        forecast.advise_stop(format_command("upgrade", "host", "--back")) if back else forecast.advise_restart(facts),
+    )
+
+
+def _query_newest_level(program: str) -> int:
+    """Return the newest format level that a program reads; 0 if it cannot run."""
+    try:
+        version = _parse_version(_query_version(program))
+    except OperatorError:  # its Python may have been removed
+        return 0
+    return max((level for level, first in VERSION_BY_LEVEL.items() if _parse_version(first) <= version), default=0)
 
 
 def _query_version(program: str) -> str:
@@ -250,19 +256,16 @@ def _restore_previous_units() -> dict[str, str]:
 
 
 def _check_rollback_possible(program: str) -> None:
-    """Raise ForbiddenError if the older ``program`` cannot read the data, or would destroy what is held."""
+    """Raise ForbiddenError if the older ``program`` cannot read the data."""
     needed = VERSION_BY_LEVEL.get(read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY)), keystead.__version__)
     version = _query_version(program)
     if _parse_version(version) < _parse_version(needed):
+        is_migrated = _parse_version(version) < _parse_version(forecast.FLOOR_VERSION)
+        reason = "the data was migrated" if is_migrated else "the upgrade was finished"
         raise ForbiddenError(
-            f"the upgrade was finished, so some data may be in formats that version {version} cannot read",
-            "to roll back, restore a backup: see docs/how-to/upgrade.md",
+            f"{reason}, so some data may be in formats that version {version} cannot read",
+            f"follow {forecast.GUIDE}#{'go-back-after-a-migration' if is_migrated else 'after-you-have-finished'}",
         )
-    if _parse_version(version) < _parse_version(_FIRST_VERSION_WITH_HOLDS):
-        require_confirmed_clock(production.STATE_DIRECTORY)
-    if _parse_version(version) < _parse_version(_FIRST_VERSION_WITH_LOSS_HOLDS):
-        keeps_unused_keys = _parse_version(version) >= _parse_version(_FIRST_VERSION_WITH_DISUSE_HOLDS)
-        require_no_key_held(production.STATE_DIRECTORY, keeps_unused_keys=keeps_unused_keys)
 
 
 def _parse_version(version: str) -> list[int]:

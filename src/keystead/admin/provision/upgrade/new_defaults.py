@@ -1,10 +1,14 @@
 """Gives an upgraded installation today's protections, and announces those that can stop a client."""
 
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Final
 
+from keystead.admin.backup.common.advice import format_setup_command
 from keystead.admin.common.identity_store import open_identity_store
-from keystead.admin.iam.principals import open_store_directory, read_identity_store
+from keystead.admin.iam.principals import open_store_directory
 from keystead.admin.iam.sealing_keys import replace_keys
+from keystead.admin.provision.upgrade.forecast import UpgradeFacts, UpgradeFinding
 from keystead.core.identities.issuers import EMAIL_CLAIM, Issuer
 from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.trust import list_condition_keys
@@ -13,6 +17,9 @@ from keystead.errors import OperatorError
 from keystead.host.advice import format_command
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.terminal import keep_output_clear, print_message
+
+LEVEL_OF_NEW_DEFAULTS: Final = 12
+"""Data below this format level may rely on unverified addresses, and on unencrypted backups."""
 
 
 def list_issuers_that_need_verified_email(stored: IdentityStore) -> list[Issuer]:
@@ -26,23 +33,37 @@ def list_issuers_that_need_verified_email(stored: IdentityStore) -> list[Issuer]
     ]
 
 
-def announce_email_verification(data: Path) -> None:
-    """Name each issuer whose sign-ins stop with this version if its provider does not send ``email_verified``."""
-    try:
-        issuers = list_issuers_that_need_verified_email(read_identity_store(data))
-    except (OperatorError, OSError):  # as in the coordinator's container, or in an additional region
-        print_message(
-            "not checked: sign-ins by e-mail address now need the claim email_verified",
-            f"see which issuers use such addresses with {format_command('principal', 'issuer', 'list')}",
-        )
+def forecast_new_defaults(data: Path, facts: UpgradeFacts, *, has_recovery_key: bool) -> Iterator[UpgradeFinding]:
+    """Yield the backup jobs, sign-ins and sessions of a host that this version would refuse or end."""
+    if facts.level >= LEVEL_OF_NEW_DEFAULTS:
         return
-    for issuer in issuers:
+    if not has_recovery_key:
+        what = "backups are always encrypted in this version, so a job without --encrypt-with fails on this host"
+        step = f"once this version runs, set up automatic backups: {format_setup_command(data)}"
+        yield UpgradeFinding("backup-job-fails", what, step)
+    try:
+        with open_store_directory(data) as disk:
+            store = open_identity_store(disk)
+    except (OperatorError, OSError):  # as in the coordinator's container, or in an additional region
+        yield report_unchecked_issuers()
+        return
+    for issuer in list_issuers_that_need_verified_email(store.current):
+        what = f"sign-ins through {issuer.name} need the claim email_verified in this version"
         accepting = format_command("principal", "issuer", "put", issuer.name, "--accept-unverified-email", data=data)
-        print_message(
-            f"sign-ins through {issuer.name} need the claim email_verified in this version",
-            "if the provider never sends it, and only administrators can set addresses, "
-            f"run this with the issuer's other options: {accepting}",
-        )
+        condition = "if the provider never sends it, and only administrators can set addresses"
+        when = " once this version runs" if facts.needs_migration else ""
+        step = f"{condition}, run this with the issuer's other options{when}: {accepting}"
+        yield UpgradeFinding("email-unverified", what, step)
+    if store.identities and not store.has_rotatable_keys:
+        what = "finishing the upgrade replaces the identity store's key, which ends root and MFA sessions"
+        yield UpgradeFinding("sessions-end", what, "have their owners sign in again afterwards")
+
+
+def report_unchecked_issuers() -> UpgradeFinding:
+    """Return the finding for an identity store that cannot be read from here."""
+    what = "not checked: sign-ins by e-mail address now need the claim email_verified"
+    step = f"see which issuers use such addresses: {format_command('principal', 'issuer', 'list')}"
+    return UpgradeFinding("email-not-checked", what, step)
 
 
 def replace_legacy_key(data: Path) -> None:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from keystead.admin.status.facts import query_coordinator
 from keystead.admin.status.service_warnings import find_upgrade_warnings
 from keystead.cli.app import run_cli
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL
 from keystead.core.identities.issuers import Issuer
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.coordination import (
@@ -33,19 +33,17 @@ from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, SHARED_USER_ISOLATI
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.transport.clients.coordinator_client import fetch_format_levels
 from keystead.transport.unix import UnixNetwork
-from tests.simulators.held_keys import create_region
 from tests.simulators.identity_trail import initialize_authentication
 
 
 class FakeCoordinator(ChannelHandler):
     """Raises the level once the module reads it."""
 
-    level = 1
+    level = MIN_WRITTEN_FORMAT_LEVEL
     newest = MAX_SUPPORTED_FORMAT_LEVEL
     module_reads = MAX_SUPPORTED_FORMAT_LEVEL
 
@@ -79,7 +77,7 @@ class FakeCoordinator(ChannelHandler):
 def data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """A data directory with the socket of a coordinator."""
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(FakeCoordinator, "level", 1)
+    monkeypatch.setattr(FakeCoordinator, "level", MIN_WRITTEN_FORMAT_LEVEL)
     # This coordinator never writes the file that the command waits for.
     monkeypatch.setattr("keystead.admin.provision.upgrade.format_upgrade._MAX_WAIT_FOR_COORDINATOR_SECONDS", 0)
     (tmp_path / "run").mkdir()
@@ -119,14 +117,14 @@ def test_finishing_an_upgrade_requires_confirmation(
 ) -> None:
     """Who asks without a terminal is told the cost, and what to add."""
     assert run_upgrade_command(data, "status") == ExitStatus.WAITING
-    assert "version 0.1.0 can still be started on this data" in capsys.readouterr().out
+    assert "version 0.11.0 can still be started on this data" in capsys.readouterr().out
     assert run_upgrade_command(data, "finish") == ExitStatus.REFUSED
     told = capsys.readouterr().err
     assert "loses all later changes" in told
     assert "keystead upgrade finish --yes" in told
     monkeypatch.setattr(sys, "stdin", Terminal("no\n"))
     assert run_upgrade_command(data, "finish") == ExitStatus.REFUSED
-    assert FakeCoordinator.level == 1
+    assert FakeCoordinator.level == MIN_WRITTEN_FORMAT_LEVEL
     monkeypatch.setattr(sys, "stdin", Terminal("yes\n"))
     assert run_upgrade_command(data, "finish") == ExitStatus.DONE
     assert FakeCoordinator.level == MAX_SUPPORTED_FORMAT_LEVEL
@@ -146,58 +144,10 @@ def test_the_status_reminds_of_an_unfinished_upgrade(monkeypatch: pytest.MonkeyP
     ] == []
 
 
-def test_the_status_says_that_new_key_ids_wait_for_the_end_of_the_upgrade(data, capsys):
-    run_upgrade_command(data, "status")
-    assert "can refer to new keys only by an alias" in " ".join(capsys.readouterr().out.split())
-
-
 def test_nothing_is_undone_while_the_new_coordinator_runs(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """It would miss its tables."""
     assert run_upgrade_command(data, "undo") == ExitStatus.REFUSED
     assert "stop it first" in capsys.readouterr().err
-
-
-def test_held_keys_bar_the_way_back_unless_the_older_coordinator_already_runs(data, monkeypatch, capsys):
-    create_region(data, skipped_days=2, held_count=1)
-    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
-    assert "do not go back" in capsys.readouterr().err
-    monkeypatch.setattr(FakeCoordinator, "newest", MAX_SUPPORTED_FORMAT_LEVEL - 1)
-    run_upgrade_command(data, "undo")
-    assert "but held" not in capsys.readouterr().err
-    (data / "run/coordinator.sock").rename(data / "run/stopped.sock")
-    assert run_upgrade_command(data, "undo") == ExitStatus.REFUSED
-    assert "but held" in capsys.readouterr().err
-
-
-def test_a_key_that_is_held_as_unused_bars_the_way_back(data, capsys):
-    create_region(data, unused_key="payroll")
-    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
-    assert "do not go back yet, because versions before 0.8" in capsys.readouterr().err
-    (data / "run/coordinator.sock").rename(data / "run/stopped.sock")
-    assert run_upgrade_command(data, "undo") == ExitStatus.REFUSED
-    assert "payroll" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize("held", [{"unused_key": "payroll"}, {"skipped_days": 2, "held_count": 1}])
-def test_held_keys_do_not_bar_the_way_back_to_a_version_that_holds_them_too(data, held, monkeypatch, capsys):
-    create_region(data, **held)
-    monkeypatch.setattr(FakeCoordinator, "level", 8)
-    publish_data_format_level(HostDisk(data / "domain"), 8)
-    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
-    (data / "run/coordinator.sock").rename(data / "run/stopped.sock")
-    run_upgrade_command(data, "undo")
-    assert "versions before" not in capsys.readouterr().err
-
-
-def test_a_key_that_is_held_after_a_loss_bars_the_way_back_to_version_8(data, monkeypatch, capsys):
-    create_region(data, outdated_key="payroll")
-    monkeypatch.setattr(FakeCoordinator, "level", 8)
-    publish_data_format_level(HostDisk(data / "domain"), 8)
-    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
-    assert "do not go back yet, because versions before 0.9" in capsys.readouterr().err
-    (data / "run/coordinator.sock").rename(data / "run/stopped.sock")
-    assert run_upgrade_command(data, "undo") == ExitStatus.REFUSED
-    assert "payroll" in capsys.readouterr().err
 
 
 def test_undo_is_allowed_while_the_previous_versions_coordinator_runs(
@@ -213,9 +163,9 @@ def test_processes_of_the_old_version_are_named(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """They have to be replaced first."""
-    monkeypatch.setattr(FakeCoordinator, "module_reads", 1)
+    monkeypatch.setattr(FakeCoordinator, "module_reads", MIN_WRITTEN_FORMAT_LEVEL)
     assert run_upgrade_command(data, "status") == ExitStatus.WAITING
-    assert "next: start in this version: module-1\n" in capsys.readouterr().out
+    assert "not in this version yet: module-1\n" in capsys.readouterr().out
     assert run_upgrade_command(data, "finish", "--yes") == ExitStatus.REFUSED
     assert "not supported by module-1" in capsys.readouterr().err
 
@@ -255,4 +205,19 @@ def test_the_status_names_the_issuers_whose_sign_ins_may_stop(data: Path, capsys
     )
     store.save_new_version(replace(store.current, issuers=issuers))
     assert run_upgrade_command(data, "status") == ExitStatus.WAITING
-    assert re.findall(r"sign-ins through (\S+)", capsys.readouterr().err) == ["by-mail.example"]
+    assert re.findall(r"sign-ins through (\S+)", capsys.readouterr().out) == ["by-mail.example"]
+
+
+def test_an_upgrade_from_below_the_floor_is_not_finished(data, monkeypatch, capsys):
+    monkeypatch.setattr(FakeCoordinator, "level", MIN_WRITTEN_FORMAT_LEVEL - 1)
+    assert run_upgrade_command(data, "finish", "--yes") == ExitStatus.REFUSED
+    assert "keystead upgrade status" in capsys.readouterr().err
+    assert FakeCoordinator.level < MIN_WRITTEN_FORMAT_LEVEL
+
+
+def test_the_status_says_what_would_keep_this_version_from_starting(data, monkeypatch, capsys):
+    monkeypatch.setattr(FakeCoordinator, "module_reads", MIN_WRITTEN_FORMAT_LEVEL)
+    monkeypatch.setattr("sqlite3.sqlite_version_info", (3, 31, 1))
+    assert run_upgrade_command(data, "status", "--json") == ExitStatus.WAITING
+    findings = {finding["code"]: finding["what"] for finding in json.loads(capsys.readouterr().out)["findings"]}
+    assert "needs SQLite 3.34" in findings["start-refused"]

@@ -12,17 +12,17 @@ from keystead.admin.common.health import HealthReport
 from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.upgrade import host_upgrade
 from keystead.cli.app import run_cli
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, VERSION_BY_LEVEL
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import ForbiddenError, UnreachableError
+from keystead.host.advice import Selection, select_installation
 from keystead.host.config.module_schema import ROOT_SECRET_ID_FILE
-from keystead.host.data_directory import SQLITE_FILE
-from keystead.host.retention_clock import RetentionClock
+from keystead.host.layout import SystemdLayout
 from keystead.host.service_names import HSM_CONFIG_FILE, write_module_list
-from keystead.host.system import HostClock, HostDisk
+from keystead.host.system import HostDisk
 from keystead.persistence.domain.domain_directory import publish_data_format_level
-from tests.simulators.held_keys import create_region
+from tests.hosts import pages
 
 OLD_VERSION = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
 OLD_UNIT_TEXT = "[Service]\nExecStart=/opt/keystead/bin/keystead serve\n"
@@ -70,6 +70,7 @@ def commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(host_upgrade.database_users.builtin_database, "STATE_DIRECTORY", tmp_path / "database")
     monkeypatch.setattr(host_upgrade, "_require_systemd_host", lambda: None)
     monkeypatch.setattr(host_upgrade, "_find_problems", lambda _: set())
+    publish_data_format_level(HostDisk(tmp_path / "domain"), MIN_WRITTEN_FORMAT_LEVEL)
     (tmp_path / "program").write_text("")
     (tmp_path / "units").mkdir()
     for name in OLD_UNITS:
@@ -122,23 +123,44 @@ def test_services_that_the_older_version_lacks_are_stopped(
     assert list_restarted_services(commands) == UPGRADE_ORDER[::-1]
 
 
-def test_a_version_is_skipped_only_while_the_services_are_stopped(
-    commands: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    skipped = OLD_VERSION
-    monkeypatch.setattr(sys.modules[__name__], "OLD_VERSION", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 2])
-    unit = tmp_path / "units" / "keystead-coordinator.service"
-    for back in (False, True):
-        before = unit.read_text()
-        with pytest.raises(ForbiddenError, match=f"would skip version {skipped}") as refusal:
-            host_upgrade.upgrade_host(back=back, as_json=True)
-        assert f"then keystead upgrade host{' --back' * back} on every host" in refusal.value.next_step
-        assert unit.read_text() == before
-        with monkeypatch.context() as stopped:
-            stopped.setattr(sys.modules[__name__], "RUNNING", "")
-            host_upgrade.upgrade_host(back=back, as_json=True)
-        assert unit.read_text() != before
+def refuse_roll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str) -> str:
+    """Return the advice for a host that runs this version on the data of 0.10, which must stay unchanged."""
+    monkeypatch.setattr(sys.modules[__name__], "OLD_VERSION", version)
+    (tmp_path / "domain" / "format-level").write_text("10")
+    with select_installation(Selection(layout=SystemdLayout())), pytest.raises(ForbiddenError) as refusal:
+        host_upgrade.upgrade_host(back=False, as_json=True)
+    assert sorted(path.name for path in (tmp_path / "units").iterdir()) == OLD_UNITS
+    return refusal.value.next_step
+
+
+def test_an_older_version_is_replaced_only_while_the_services_are_stopped(commands, tmp_path, monkeypatch):
+    advice = refuse_roll(tmp_path, monkeypatch, "0.10.0")
+    stopping, upgrading, starting = advice.rpartition(": ")[2].split("; ")
+    assert [stopping, upgrading, starting] == pages.read_commands("upgrade.md", "Migrate under systemd")
+    monkeypatch.setattr(sys.modules[__name__], "RUNNING", "")
+    assert run_cli(shlex.split(upgrading)[1:]) == 0
+    assert "keystead-next" in (tmp_path / "units" / "keystead-coordinator.service").read_text()
     assert list_restarted_services(commands) == []
+
+    publish_data_format_level(HostDisk(tmp_path / "domain"), MIN_WRITTEN_FORMAT_LEVEL)
+    with pytest.raises(ForbiddenError, match="the data was migrated"):
+        host_upgrade.upgrade_host(back=True, as_json=True)
+    (tmp_path / "domain" / "format-level").write_text("10")  # the files that the migration kept
+    assert host_upgrade.upgrade_host(back=True, as_json=True) == 0
+
+
+@pytest.mark.usefixtures("commands")
+def test_an_unfinished_upgrade_to_the_last_release_is_finished_by_its_own_program(tmp_path, monkeypatch):
+    assert refuse_roll(tmp_path, monkeypatch, "0.11.0").endswith(f": {tmp_path / 'program'} upgrade finish")
+
+
+@pytest.mark.usefixtures("commands")
+def test_no_stop_is_advised_that_would_destroy_a_root_secret(tmp_path, monkeypatch):
+    (tmp_path / "data/module-2").mkdir(parents=True)
+    (tmp_path / "data/module-2" / ROOT_SECRET_ID_FILE).touch()
+    advice = refuse_roll(tmp_path, monkeypatch, "0.10.0")
+    assert "Roll to 0.11 first" in advice
+    assert "systemctl stop" not in advice
 
 
 def test_a_rollback_is_rejected_after_the_upgrade_was_finished(commands: list[str], tmp_path: Path) -> None:
@@ -150,57 +172,6 @@ def test_a_rollback_is_rejected_after_the_upgrade_was_finished(commands: list[st
         host_upgrade.upgrade_host(back=True, as_json=True)
     assert list_restarted_services(commands) == []
     assert (tmp_path / "units" / "keystead-events.service").exists()
-
-
-@pytest.mark.parametrize("held_count", [0, 1])
-def test_a_rollback_waits_until_the_clock_is_confirmed_in_every_region(commands, tmp_path, held_count, monkeypatch):
-    host_upgrade.upgrade_host(back=False, as_json=True)
-    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
-    commands.clear()
-    create_region(tmp_path / "data")
-    create_region(tmp_path / "data/regions/eu-west-1", skipped_days=2, held_count=held_count)
-    with pytest.raises(ForbiddenError, match="would destroy") as refusal:
-        host_upgrade.upgrade_host(back=True, as_json=True)
-    assert list_restarted_services(commands) == []
-    assert (tmp_path / "units" / "keystead-events.service").exists()
-    confirmation = refusal.value.next_step.rpartition(": keystead ")[2]
-    assert run_cli([*shlex.split(confirmation), "--yes"]) == 0
-    assert host_upgrade.upgrade_host(back=True, as_json=True) == 0
-
-
-@pytest.mark.usefixtures("commands")
-def test_without_the_database_the_hosts_own_clock_history_decides_on_a_rollback(tmp_path, capsys, monkeypatch):
-    host_upgrade.upgrade_host(back=False, as_json=True)
-    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
-    create_region(tmp_path / "data")
-    (tmp_path / "data" / SQLITE_FILE).write_text("damaged")
-    history = RetentionClock(HostDisk(tmp_path / "data/coordinator"), HostClock(), last_ran=0)
-    history.observe()
-    with pytest.raises(ForbiddenError, match="would destroy"):
-        host_upgrade.upgrade_host(back=True, as_json=True)
-    history.confirm()
-    assert host_upgrade.upgrade_host(back=True, as_json=True) == 0
-    assert "warning: cannot look for held keys" in capsys.readouterr().err
-
-
-@pytest.mark.usefixtures("commands")
-def test_a_rollback_is_rejected_while_any_region_holds_an_unused_key(tmp_path, monkeypatch):
-    host_upgrade.upgrade_host(back=False, as_json=True)
-    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_DISUSE_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
-    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_LOSS_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
-    create_region(tmp_path / "data")
-    create_region(tmp_path / "data/regions/eu-west-1", unused_key="payroll")
-    with pytest.raises(ForbiddenError, match="held as unused: payroll"):
-        host_upgrade.upgrade_host(back=True, as_json=True)
-
-
-@pytest.mark.usefixtures("commands")
-def test_a_rollback_is_rejected_while_a_key_is_held_after_a_loss(tmp_path, monkeypatch):
-    monkeypatch.setattr(host_upgrade, "_FIRST_VERSION_WITH_LOSS_HOLDS", VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL])
-    host_upgrade.upgrade_host(back=False, as_json=True)
-    create_region(tmp_path / "data", outdated_key="payroll")
-    with pytest.raises(ForbiddenError, match="changes may be lost: payroll"):
-        host_upgrade.upgrade_host(back=True, as_json=True)
 
 
 def test_a_rollback_is_rejected_if_saving_the_old_units_was_interrupted(

@@ -1,0 +1,116 @@
+"""This version's ``upgrade status`` runs beside the services of older ones, and each command that it advises works."""
+
+import json
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from keystead.admin.provision.upgrade.cluster_upgrade import FLOOR_ANNOTATION
+from keystead.host.terminal import ExitStatus
+from tests.acceptance.namespace import Namespace
+from tests.acceptance.probes import wait_until
+from tests.acceptance.released import ReleasedInstallation, run_successfully
+from tests.acceptance.service import get_keystead_command, only_sqlite, run_keystead_command, running_keystead
+from tests.release_files import RELEASES
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), only_sqlite("the releases' data is in SQLite")]
+
+
+def install_release(release: int, folder: Path) -> list[str]:
+    """Return the words that run a released program."""
+    shutil.unpack_archive(RELEASES / str(release) / "program.tar.xz", folder / "program")
+    return ["/usr/bin/env", f"PYTHONPATH={folder / 'program'}", sys.executable, "-m", "keystead"]
+
+
+@contextmanager
+def run_release(program: list[str], data: Path) -> Iterator[None]:
+    command = [*program, "up", "--data", data, "--port", "0"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        try:
+            assert any("ready" in line for line in process.stdout)
+            yield
+        finally:
+            process.terminate()
+            process.communicate()
+
+
+def read_advice(ended: subprocess.CompletedProcess[str]) -> list[list[str]]:
+    """Return the commands at the ends of the next steps of an unfinished upgrade."""
+    assert ended.returncode == ExitStatus.WAITING, ended.stderr
+    return list(map(shlex.split, re.findall(r"^ *next\b.*?: ((?:keystead|kubectl) .*)$", ended.stdout, re.MULTILINE)))
+
+
+def show_status(data: Path, *options: str) -> subprocess.CompletedProcess[str]:
+    return run_keystead_command("upgrade", "status", "--data", str(data), *options)
+
+
+def list_codes(ended: subprocess.CompletedProcess[str]) -> list[str]:
+    return [finding["code"] for finding in json.loads(ended.stdout)["findings"]]
+
+
+def test_the_advice_leads_from_an_older_version_to_a_finished_upgrade(tmp_path: Path, other_disk: Path) -> None:
+    data = tmp_path / "data"
+    with run_release(install_release(3, tmp_path), data):
+        wait_until((data / "domain/format-level").exists)
+        assert list_codes(show_status(data, "--json")) == ["migration-needed", "backup-job-fails"]
+        setting_up, starting = read_advice(show_status(data))
+        assert run_keystead_command("upgrade", "finish", "--yes", "--data", str(data)).returncode == ExitStatus.REFUSED
+    assert read_advice(show_status(data)) == [setting_up, starting], "stopped services make no difference"
+    assert "formats of 0.3.0" in show_status(data).stdout
+
+    assert starting == ["keystead", "up", "--data", str(data)]
+    with running_keystead(data):
+        chosen = {"TARGET": other_disk, "recovery.key": tmp_path / "recovery.key"}
+        run_successfully(*(chosen.get(word, word) for word in setting_up[1:]))
+        wait_until(lambda: "not in this version" not in show_status(data).stdout)
+        (finishing,) = read_advice(show_status(data))
+        run_successfully(*finishing[1:], "--yes")
+        assert show_status(data).returncode == ExitStatus.DONE
+
+
+def test_the_last_release_is_told_what_a_restart_would_end(tmp_path: Path) -> None:
+    data, old = tmp_path / "data", install_release(11, tmp_path)
+    issuer = ("--url", "https://id.example", "--audience", "keystead", "--subject-claim", "email")
+    with run_release(old, data):
+        signing = f"--sign-with={data}/operator/operator_key"
+        for command in (
+            ("module", "add", "--root-slot", "memory", signing),
+            ("principal", "issuer", "put", "id.example", *issuer),
+        ):
+            subprocess.run([*old, *command, "--data", data], check=True, stdin=subprocess.DEVNULL)
+        status = show_status(data, "--json")
+        assert list_codes(status) == ["root-secrets-in-memory", "backup-job-fails", "email-unverified"]
+        showing, _, accepting, _ = read_advice(show_status(data))
+        assert "root secret in a file" in run_successfully(*showing[1:])
+        run_successfully(*accepting[1:], *issuer)
+
+
+def test_the_chart_may_roll_only_once_the_upgrade_to_the_last_release_is_finished(tmp_path: Path) -> None:
+    data, old = ReleasedInstallation(RELEASES / "11/unfinished.tar.xz", tmp_path).data, install_release(11, tmp_path)
+    namespace = Namespace(tmp_path / "kms", data, get_keystead_command(), pod_program=old)
+    for role in ("coordinator", "authentication"):
+        namespace.add_pod(f"keystead-{role}-0", role, role)
+    workloads = namespace.directory / "statefulsets,deployments.--output"
+    workloads.write_text(json.dumps({"items": [{"metadata": {"name": "keystead-coordinator"}}]}))
+    namespace.put("cronjob", "keystead-backup", {})
+    with run_release(old, data):
+        status = namespace.run("upgrade", "status", "--json", cwd=tmp_path)
+        assert list_codes(status) == ["migration-needed", "nightly-job-ends", "email-not-checked"]
+        assert FLOOR_ANNOTATION not in workloads.read_text()
+        listing, finishing = read_advice(namespace.run("upgrade", "status", cwd=tmp_path))
+        for command in (listing, [*finishing, "--yes"]):
+            line = shlex.join(command)
+            wait_until(lambda line=line: namespace.run_in_shell(line, tmp_path).returncode == 0)
+
+        assert (
+            "next: follow docs/how-to/upgrade.md#on-kubernetes"
+            in namespace.run("upgrade", "status", cwd=tmp_path).stdout
+        )
+        assert f'"{FLOOR_ANNOTATION}": "11"' in workloads.read_text()
