@@ -389,7 +389,7 @@ class AuditConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknow
     collector_cert: str = ""
     """PEM file with the archiver's client certificate and key for log collectors; by default none."""
     compress: bool | None = None
-    """Whether to gzip new files, from format level 7. By default, all archives but those begun uncompressed."""
+    """Whether to gzip new files. By default, all archives but those begun uncompressed."""
     bucket_authorities: str = ""
     """PEM file with the root certificates of buckets; by default ``AWS_CA_BUNDLE``, or those of the host."""
     metrics_port: int | None = None
