@@ -5,7 +5,7 @@ from urllib.parse import parse_qs
 
 from keystead.admin.domain import files
 from keystead.core.text import decode_text
-from keystead.errors import UsageError
+from keystead.errors import ForbiddenError, FormatError, UsageError
 from keystead.persistence.engines.engine import is_well_formed_url
 from keystead.persistence.engines.postgresql_options import (
     accepts_any_server,
@@ -49,5 +49,10 @@ def require_verified_server(url: str) -> None:
 
 def build_pgpass_content(source: Path) -> bytes:
     """Return the content of a PostgreSQL password file for the password in the first line of ``source``."""
-    password = decode_text(files.read_document(source)).partition("\n")[0].rstrip("\r")
+    try:
+        password = decode_text(files.read_document(source)).partition("\n")[0].rstrip("\r")
+    except FormatError:
+        raise ForbiddenError(
+            f"the password in {source} is neither UTF-8 nor UTF-16", "save the file as UTF-8"
+        ) from None
     return f"*:*:*:*:{password}\n".encode()  # not escaped: asyncpg takes the rest of the line as it is

@@ -31,7 +31,7 @@ from keystead.client.state_advice import suggest_explanation
 from keystead.client.streams import read_file
 from keystead.core.key_text import normalize_key
 from keystead.core.keys import specs
-from keystead.core.text import MAX_FILE_BYTES, decode_text, is_utf16
+from keystead.core.text import MAX_FILE_BYTES, decode_text
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
@@ -394,10 +394,9 @@ def ask_passphrase(file: Path) -> bytes:
 def _read_piped_passphrase() -> str:
     line = io.BytesIO(sys.stdin.buffer.readline(MAX_FILE_BYTES + 1))
     content = read_small_stream(line, "standard input")
-    if is_utf16(content):
-        content += read_small_stream(
-            sys.stdin.buffer, "standard input"
-        )  # the byte of a line feed is only half a character
+    # In UTF-16, the line may end inside a character, so only its first two bytes tell the encoding.
+    if json.detect_encoding(content[:2]) != "utf-8":
+        content += read_small_stream(sys.stdin.buffer, "standard input")
     else:
         # A byte-order mark stays, because OpenSSL makes it part of the passphrase. Both spellings are tried.
         for encoding in ("utf-8", sys.stdin.encoding):

@@ -17,7 +17,7 @@ import msgspec
 from keystead.client.deferred_imports import defer_imports
 from keystead.client.kms_client import KmsClient
 from keystead.client.state_advice import suggest_explanation
-from keystead.core.text import to_utf8
+from keystead.core.text import decode_text
 from keystead.core.tokens.ciphertext_blob import decode_any_blob
 from keystead.errors import ForbiddenError, FormatError, KeysteadError, NotFoundError, ServiceError
 from keystead.host.advice import format_command
@@ -342,8 +342,8 @@ def read_header(source: ByteReader) -> Header:
 def read_small_ciphertext(source: ByteReader) -> tuple[str, int] | None:
     """Return the key ID and version if a file holds a result of Keystead's Encrypt operation, binary or in Base64."""
     content = source.read(_MAX_SMALL_CIPHERTEXT_BYTES)
-    with suppress(ValueError):
-        content = b64decode(b"".join(to_utf8(content).split()), validate=True)
+    with suppress(FormatError, ValueError):
+        content = b64decode("".join(decode_text(content).split()), validate=True)
     try:
         blob = decode_any_blob(content)
     except FormatError:

@@ -13,7 +13,7 @@ from keystead.core.keys import erasure_statement as statements
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.erasure_text import format_day
 from keystead.core.keys.receipt import ShreddingReceiptBody
-from keystead.core.text import to_utf8
+from keystead.core.text import decode_text
 from keystead.host.advice import format_remote_command
 from keystead.host.terminal import ExitStatus, print_json, print_lines
 from keystead.identifiers import DomainId
@@ -108,14 +108,15 @@ def is_statement_file(path: Path) -> bool:
     if not path.is_file():
         return False
     with path.open("rb") as file:
-        return statements.is_statement(to_utf8(file.read(_MAX_TEXT_BYTES)))
+        return statements.is_statement(decode_text(file.read(_MAX_TEXT_BYTES), "replace").encode())
 
 
 def verify_statement_file(path: Path, domain: str) -> statements.VerifiedStatement:
     """Verify a statement for the domain with this ID; raises OperatorError."""
     domain_id = parse_domain_id(domain)
     try:
-        return statements.verify_statement(to_utf8(read_file(path, statements.MAX_STATEMENT_BYTES)), domain_id)
+        text = decode_text(read_file(path, statements.MAX_STATEMENT_BYTES))
+        return statements.verify_statement(text.encode(), domain_id)
     except errors.Refusal as refusal:
         advice = "do not rely on it; ask for the original file, as an attachment"
         if isinstance(refusal, errors.NotPinned):

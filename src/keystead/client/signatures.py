@@ -20,7 +20,7 @@ from keystead.client.kms_client import KmsClient
 from keystead.client.many_files import OVERWRITE_ADVICE, REPEAT_ADVICE, Batch, FileResult, InputFile
 from keystead.core.key_text import decode_binary_value, format_pem
 from keystead.core.keys import specs
-from keystead.core.text import to_utf8
+from keystead.core.text import decode_text
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import create_output_file
@@ -36,7 +36,7 @@ _DEFAULT_RSA_ALGORITHM: Final = "RSASSA_PKCS1_V1_5_SHA_256"
 """What ``openssl dgst -sha256`` verifies without further options."""
 _DIGEST_ALGORITHM_PATTERN: Final = re.compile(r"(?:RSASSA|ECDSA)_.*SHA_(256|384|512)")
 _DISTRUST_ADVICE: Final = "do not trust the file; if it was signed with another algorithm, name that with --algorithm"
-_TEXT_PATTERN: Final = re.compile(rb"[\s -~]*")
+_TEXT_PATTERN: Final = re.compile(r"[\s -~]*", re.ASCII)
 
 
 class SignatureOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -285,7 +285,7 @@ def _read_message(source: streams.CountingSource, algorithm: str) -> tuple[str, 
 
 def _read_signature(source: streams.CountingSource) -> bytes:
     signature = _read_binary_value(source)
-    if _TEXT_PATTERN.fullmatch(to_utf8(signature)):
+    if _TEXT_PATTERN.fullmatch(decode_text(signature, "replace")):
         raise errors.ForbiddenError(
             f"{streams.describe_source(source.name)} is not a signature, so nothing was verified",
             "name a file with only the signature, in binary, Base64 or hexadecimal",

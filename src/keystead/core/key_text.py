@@ -1,7 +1,8 @@
 """Finds keys, certificates and signatures in text that a password manager, a mail program or a shell has reformatted.
 
-Only the layout is repaired. The strict parsers still check the content, and get it unchanged if nothing is recognized.
-Passphrases and payloads must not pass through here, because each of their bytes counts.
+Only the layout is repaired, which OpenSSL, ssh-keygen and the cryptography library do not do. They still check the
+content, and get it unchanged if nothing is recognized. Every repair must stay, because a copy that needs it may be the
+only key to a backup. Passphrases and payloads must not pass through here, because each of their bytes counts.
 """
 
 import re
@@ -9,7 +10,7 @@ from base64 import b64decode, b64encode
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from keystead.core.text import decode_text, to_utf8
+from keystead.core.text import decode_text
 from keystead.errors import FormatError
 
 if TYPE_CHECKING:
@@ -28,7 +29,6 @@ _DER_SEQUENCE_TAG: Final = b"\x30"
 _MIN_ENCODED_CHARACTERS: Final = 48
 """No key or signature is shorter, but a few words can be valid Base64."""
 _FIRST_ENCODED_LINE_PATTERN: Final = re.compile(r"^[\"']?[A-Za-z0-9+/]{32}", re.MULTILINE)
-_AWS_RESPONSE_PATTERN: Final = re.compile(r'"(?:PublicKey|Signature)":\s*"([^"]*)"')
 _OPENSSH_KEY_TYPE_PATTERN: Final = re.compile(r"^(?=(?:sk-)?(?:ssh|ecdsa)-)", re.MULTILINE)
 _MAX_LINES_OF_PUBLIC_KEY: Final = 16
 _AGE_IDENTITY_PATTERN: Final = re.compile(r"AGE-SECRET-KEY-PQ-1[02-9AC-HJ-NP-Z]{58}")
@@ -50,12 +50,15 @@ def normalize_key(content: bytes, label: str = "") -> bytes:
     # Leaving out a damaged block would silently shorten a certificate chain, and repairing a block that is commented
     # out would trust a retired authority again.
     if len(blocks) != text.count(_PEM_BEGIN) or _COMMENTED_BLOCK_PATTERN.search(text):
-        return to_utf8(content)
+        return decode_text(content, "replace").encode()
     return b"".join(format_pem(" ".join(name.split()), "".join(body.split())) for name, body in blocks)
 
 
 def decode_binary_value(content: bytes) -> bytes:
-    """Return the signature or key in a file as binary. Of several PEM blocks, the first public key counts."""
+    """Return the signature or key in a file as binary. Of several PEM blocks, the first public key counts.
+
+    The library's PEM loader is not used, because a key's algorithm must be checked first (``primitives.public_keys``).
+    """
     normalized = normalize_key(content)
     blocks = _PEM_BLOCK_PATTERN.findall(normalized.decode("latin-1"))
     bodies = [body for label, body in blocks if label in ("PUBLIC KEY", "SIGNATURE")]
@@ -95,17 +98,15 @@ def _clean_text(content: bytes) -> str:
     """Return the text without indentation, the quoting of mail programs, and invisible characters."""
     try:
         text = decode_text(content)
-    except FormatError:  # binary, or with a title in a Windows code page
+    except FormatError:  # binary, or in a Windows code page, whose no-break spaces and soft hyphens must be recognized
         text = content.decode("latin-1")
     text = _ESCAPED_LINE_END_PATTERN.sub("\n", text.translate(_INVISIBLE_CHARACTERS))
     return "\n".join(line.lstrip("> \t").strip() for line in text.splitlines())
 
 
 def _decode_value(text: str) -> bytes:
-    """Decode hexadecimal or Base64, also below a title or in a response of the AWS CLI. Empty for anything else."""
-    if member := _AWS_RESPONSE_PATTERN.search(text):
-        text = member[1]
-    elif first_line := _FIRST_ENCODED_LINE_PATTERN.search(text):
+    """Decode hexadecimal or Base64, also below a title. Empty for anything else."""
+    if first_line := _FIRST_ENCODED_LINE_PATTERN.search(text):
         text = text[first_line.start() :]
     encoded = "".join(text.split()).strip("\"'").rstrip("=")
     if len(encoded) < _MIN_ENCODED_CHARACTERS:

@@ -3,20 +3,14 @@
 Errors name the line, the column and the character.
 """
 
-import codecs
 import errno
 import io
 import re
 from itertools import accumulate
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, Literal
 
 from keystead.errors import FormatError
 
-_BYTE_ORDER_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
 _NON_ASCII_OR_CONTROL_PATTERN: Final = re.compile(r"[^\t\n\r -~]")
 _CONFUSABLE_UNICODE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Zs", "Zl", "Zp", "Pd", "Pi", "Pf"})
 """Unicode categories of characters that are invisible or resemble ASCII characters: control and format characters,
@@ -56,35 +50,20 @@ def check_nesting(text: str) -> None:
         raise FormatError(f"the text is nested more than {MAX_NESTING} levels deep")
 
 
-def decode_text(content: bytes) -> str:
-    """Decode the content of a text file; raises FormatError."""
-    mark, encoding = next(
-        (entry for entry in _BYTE_ORDER_MARKS if content.startswith(entry[0])), (b"", _guess_encoding(content))
-    )
-    octets = content.removeprefix(mark)
-    try:
-        return octets.decode(encoding)
-    except UnicodeDecodeError as error:
-        before = octets[: error.start].decode(encoding)
-        raise FormatError(
-            f"{describe_position(before, len(before))} is not valid {encoding[:6].upper()}: save it as UTF-8"
-        ) from None
+def decode_text(content: bytes, errors: Literal["strict", "replace"] = "strict") -> str:
+    """Decode the content of a text file; raises FormatError, which has a position but none of the content.
 
-
-def is_utf16(start: bytes) -> bool:
-    """Whether ``decode_text`` reads content that starts with these bytes as UTF-16."""
-    return start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or _guess_encoding(start) != "utf-8"
-
-
-def to_utf8(content: bytes) -> bytes:
-    """Convert a text file's content to UTF-8 without a byte-order mark, for libraries that require that encoding.
-
-    Content that cannot be decoded as text is returned unchanged.
+    ``replace`` is for searching in content that may be binary. Never use it for a passphrase.
     """
+    import json  # noqa: PLC0415 - would slow the start of commands that read no file
+
     try:
-        return decode_text(content).encode()
-    except FormatError:
-        return content
+        return content.decode(json.detect_encoding(content), errors)
+    except UnicodeDecodeError as error:
+        before = error.object[: error.start].decode(error.encoding).removeprefix("\N{BYTE ORDER MARK}")
+        encoding = error.encoding[:6].upper()
+    # Raised out here, so that the library's error, which holds the content, does not become its context.
+    raise FormatError(f"{describe_position(before, len(before))} is not valid {encoding}: save it as UTF-8")
 
 
 def describe_position(text: str, index: int) -> str:
@@ -112,10 +91,3 @@ def get_character_name(character: str) -> str:
     import unicodedata  # noqa: PLC0415  # takes a megabyte, and is only needed for errors
 
     return unicodedata.name(character, f"U+{ord(character):04X}")
-
-
-def _guess_encoding(content: bytes) -> str:
-    """Guess the encoding of text without a byte-order mark. All our formats start with an ASCII character."""
-    if content[1:2] == b"\0":
-        return "utf-16-le"
-    return "utf-16-be" if content[:1] == b"\0" else "utf-8"

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.core.text import to_utf8
+from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import compose, listener
 from keystead.host.advice import build_missing_installation_error, format_command
@@ -316,8 +316,8 @@ def build_client_environment(data: Path) -> dict[str, str]:
 
 def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
     try:
-        return msgspec.json.decode(to_utf8(path.read_bytes()), type=kind)
-    except msgspec.DecodeError as error:
+        return msgspec.json.decode(decode_text(path.read_bytes()), type=kind)
+    except (msgspec.DecodeError, FormatError) as error:
         raise OperatorError(
             f"{path} is damaged: {error}",
             "restart 'keystead up', which rewrites this file; on a production host, correct the file by hand"

@@ -23,8 +23,8 @@ import msgspec
 
 from keystead.core.ports import Randomness
 from keystead.core.protocols.sigv4.s3 import Signer
-from keystead.core.text import to_utf8
-from keystead.errors import NotFoundError, OperatorError
+from keystead.core.text import decode_text
+from keystead.errors import FormatError, NotFoundError, OperatorError
 from keystead.host.data_directory import (
     LOG_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
@@ -125,15 +125,15 @@ def require_packages(*, is_complete: bool = True) -> None:
 def load_request_signer(file: Path, region: str) -> Signer:
     """Return a request signer for the object store credentials in a file; raises OperatorError."""
     try:
-        access_key_id, secret = to_utf8(read_small_file(file)).decode("ascii").split()
+        access_key_id, secret = decode_text(read_small_file(file)).encode("ascii").split()
     except OSError as error:
         raise OperatorError(f"cannot read {file}: {error.strerror}", "check the path and its permissions") from None
-    except ValueError:
+    except (FormatError, ValueError):
         raise OperatorError(
             f"{file} does not contain credentials for the object store",
             "put the access key ID on the first line and the secret access key on the second",
         ) from None
-    return Signer(access_key_id, secret, region)
+    return Signer(access_key_id.decode(), secret.decode(), region)
 
 
 def find_embedded_store_url(data: Path) -> str:

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from keystead.core.key_text import normalize_key
-from keystead.core.text import MAX_FILE_BYTES, check_nesting, read_limited, to_utf8
+from keystead.core.text import MAX_FILE_BYTES, check_nesting, decode_text, read_limited
 from keystead.errors import FormatError
 
 
@@ -27,8 +27,8 @@ def read_small_stream(file: BinaryIO, name: str, max_bytes: int = MAX_FILE_BYTES
 
 def _decode_json_text(content: bytes) -> str:
     """Return the text of what may be a JSON object or array, or else nothing."""
-    text = to_utf8(content).lstrip()
-    return text.decode(errors="replace") if text.startswith((b"{", b"[")) else ""
+    text = decode_text(content, "replace").lstrip()
+    return text if text.startswith(("{", "[")) else ""
 
 
 def read_key_file(path: Path | str, label: str = "") -> bytes:

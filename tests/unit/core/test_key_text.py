@@ -1,6 +1,5 @@
 """Keys, certificates and signatures work as people save them, through the commands' own readers."""
 
-import json
 import ssl
 import textwrap
 from base64 import b64encode
@@ -123,22 +122,16 @@ def test_a_signature_in_base64_verifies_in_every_layout(save, reformat):
     assert verify(save, reformat(PUBLIC_PEM.decode()), reformat(b64encode(SIGNATURE).decode() + "\n")) == 0
 
 
-@pytest.mark.parametrize(
-    "encode",
-    [
-        bytes,
-        b64encode,
-        lambda value: value.hex().encode(),
-        lambda value: json.dumps({"KeyId": "1", "Signature": b64encode(value).decode()}).encode(),
-    ],
-)
+@pytest.mark.parametrize("encode", [bytes, b64encode, lambda value: value.hex().encode()])
 def test_each_encoding_verifies_only_the_exact_payload(save, encode):
     assert verify(save, encode(PUBLIC_DER), encode(SIGNATURE)) == 0
     with pytest.raises(OperatorError, match="is not valid"):
         verify(save, encode(PUBLIC_DER), encode(SIGNATURE), b"app\n")
 
 
-@pytest.mark.parametrize("content", [b"", b"Not Found", b"<html>404</html>"])
+@pytest.mark.parametrize(
+    "content", [b"", b"Not Found", b"<html>404</html>", b'{"Signature": "%b"}' % b64encode(SIGNATURE)]
+)
 def test_other_text_is_not_reported_as_a_wrong_signature(save, content):
     with pytest.raises(OperatorError, match="nothing was verified"):
         verify(save, PUBLIC_PEM, content)

@@ -11,7 +11,7 @@ from keystead.admin.cluster.endpoints import Server, read_servers
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Line, Message, Pipe
 from keystead.admin.domain.files import read_document
-from keystead.core.text import to_utf8
+from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError
 from keystead.host import service_names, terminal
 from keystead.host.directory_stamp import hide_from_git
@@ -128,7 +128,8 @@ def _read_files(paths: Sequence[Path], output: Path | None) -> dict[str, bytes |
 
 def _read_public_file(path: Path) -> bytes:
     content = read_document(path)
-    if any(marker in to_utf8(content) for marker in _PRIVATE_KEY_MARKERS):
+    as_utf8 = decode_text(content, "replace").encode()
+    if any(marker in content or marker in as_utf8 for marker in _PRIVATE_KEY_MARKERS):
         raise ForbiddenError(f"{path} has a private key, which must not enter the cluster", "name a file without it")
     return content
 

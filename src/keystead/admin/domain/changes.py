@@ -21,7 +21,7 @@ from keystead.core.domain.state import ID_SIZE, DomainSettings, DomainState, Mem
 from keystead.core.key_text import (
     parse_openssh_public_key,
 )
-from keystead.core.text import find_lookalike, to_utf8
+from keystead.core.text import decode_text, find_lookalike
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UnsatisfiableRule, UsageError
 from keystead.host.arguments import parse_pairs
 from keystead.host.small_files import read_small_file
@@ -92,7 +92,7 @@ def read_public_key(file: str | Path) -> OperatorPublicKey:
     text = str(file)
     try:
         content = os.fsencode(text) if _PUBLIC_KEY_LINE_PATTERN.match(text) else read_small_file(file)
-        text = to_utf8(content).decode(errors="replace")
+        text = decode_text(content, "replace")
         return parse_openssh_public_key(content)
     except OSError as error:
         raise NotFoundError(f"cannot read {file}: {error.strerror}", _PUBLIC_KEY_ADVICE) from None

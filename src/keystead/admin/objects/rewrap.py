@@ -23,7 +23,7 @@ from keystead.core.backoff import Backoff
 from keystead.core.objects.documents import parse_document
 from keystead.core.objects.headers import KMS_KEY_HEADER
 from keystead.core.protocols.sigv4.s3 import Signer
-from keystead.core.text import to_utf8
+from keystead.core.text import decode_text
 from keystead.errors import FormatError, NotFoundError, OperatorError, ServiceError, UnreachableError, UsageError
 from keystead.host import system, terminal
 from keystead.host.client_options import ConnectionOptions
@@ -211,7 +211,7 @@ def _load_progress(progress: Path | None, initial: RewrapProgress) -> RewrapProg
     if progress is None or not progress.exists():
         return initial
     try:
-        saved = msgspec.json.decode(to_utf8(read_small_file(progress)), type=RewrapProgress)
+        saved = msgspec.json.decode(decode_text(read_small_file(progress)), type=RewrapProgress)
     except (msgspec.DecodeError, FormatError):
         raise UsageError(f"{progress} is not a progress file", "choose another file with --progress") from None
     if (saved.bucket, saved.prefix, saved.key_id) != (initial.bucket, initial.prefix, initial.key_id):

@@ -11,8 +11,8 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, urlencode
 
 from keystead.core.database_urls import split_database_url
-from keystead.core.text import read_limited, to_utf8
-from keystead.errors import OperatorError, RepositoryUnavailable
+from keystead.core.text import decode_text, read_limited
+from keystead.errors import FormatError, OperatorError, RepositoryUnavailable
 from keystead.primitives.tls import create_client_context
 
 CONNECT_TIMEOUT_SECONDS: Final = 3.0
@@ -74,9 +74,11 @@ def build_connect_options(url: str) -> dict[str, Any]:
 def _read_password(path: str) -> str:
     try:
         with Path(path).open("rb") as file:
-            return to_utf8(read_limited(file, path)).decode().rstrip("\r\n")
+            return decode_text(read_limited(file, path)).rstrip("\r\n")
     except OSError as error:
         raise RepositoryUnavailable(f"cannot read the database password in {path}: {error.strerror}") from None
+    except FormatError as error:
+        raise RepositoryUnavailable(f"cannot read the database password in {path}: {error}") from None
 
 
 def describe_ignored_address(url: str) -> str:

@@ -25,7 +25,7 @@ class PinFile:
                 pin, _, _ = decode_text(read_limited(file, str(self._path))).partition("\n")
             was_refused = self._disk.read(_REJECTED_PIN_FILE) == self._read_file_version()
         except (OSError, FormatError) as error:
-            reason = error.strerror if isinstance(error, OSError) else "it is not text"  # the error may quote the PIN
+            reason = error.strerror if isinstance(error, OSError) else "it is neither UTF-8 nor UTF-16"
             raise OperatorError(
                 f"cannot read the PIN in {self._path}: {reason}",
                 "name a file in pin_file that the device service may read",

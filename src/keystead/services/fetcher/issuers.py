@@ -10,8 +10,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from keystead.core.text import read_limited, to_utf8
-from keystead.errors import PeerUnavailable
+from keystead.core.text import decode_text, read_limited
+from keystead.errors import FormatError, PeerUnavailable
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient, describe_proxy
 
 REQUEST_TIMEOUT_SECONDS: Final = 2.0
@@ -21,7 +21,7 @@ _MAX_RESPONSE_BYTES: Final = 256 * 1024
 _DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _KEY_SET_MEDIA_TYPES: Final = "application/jwk-set+json, application/json"
 """The media types to accept for a key set. Kubernetes serves only the first."""
-_BEARER_TOKEN_PATTERN: Final = re.compile(rb"[!-~]{1,16384}")
+_BEARER_TOKEN_PATTERN: Final = re.compile(r"[!-~]{1,16384}")
 
 
 class _DiscoveryDocument(msgspec.Struct, frozen=True):
@@ -107,13 +107,15 @@ def _read_bearer_token(path: str) -> str:
     """Read a token file on every request, because Kubernetes replaces projected tokens; raises PeerUnavailable."""
     try:
         with Path(path).open("rb") as file:
-            token = to_utf8(read_limited(file, path)).strip()
+            token = decode_text(read_limited(file, path)).strip()
     except OSError as error:
         raise PeerUnavailable(f"cannot read the bearer token in {path}: {error.strerror}") from None
+    except FormatError as error:
+        raise PeerUnavailable(f"cannot read the bearer token in {path}: {error}") from None
     # http.client would put an invalid header into its error message, and so into the log.
     if _BEARER_TOKEN_PATTERN.fullmatch(token) is None:
         raise PeerUnavailable(f"{path} must contain only a bearer token, on one line")
-    return token.decode()
+    return token
 
 
 def _get_hint_for_status(status: int) -> str:

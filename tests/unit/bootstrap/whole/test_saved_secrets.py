@@ -17,6 +17,7 @@ from keystead.admin.recovery.commands import read_passphrases
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.client.key_changes import ask_passphrase
 from keystead.core.key_text import normalize_key
+from keystead.errors import KeysteadError
 from keystead.host.object_store import load_request_signer
 from keystead.host.system import HostDisk
 from keystead.persistence.engines.postgresql_options import _read_password
@@ -132,6 +133,20 @@ def test_a_piped_passphrase_is_the_first_line(pipe, encode):
         assert pipe(encode(secret)) == mark + secret.encode()
         assert pipe(encode(f"{secret}\nyes\n")) == mark + secret.encode()
         assert pipe(encode(f"{secret}\r\n")) == mark + secret.encode() + b"\r"
+
+
+@pytest.mark.parametrize(
+    "read",
+    [read_passphrases, _read_password, build_pgpass_content, lambda file: PinFile(file, HostDisk(file.parent)).read()],
+)
+@pytest.mark.parametrize("content", ["s3cret grün".encode("cp1252"), "s3cret".encode("utf-16") + b"\n"])
+def test_an_undecodable_secret_is_refused_without_being_quoted(save, read, content):
+    with pytest.raises(KeysteadError, match=r"saved.*UTF-8") as raised:
+        read(save(content))
+    error = raised.value
+    while error is not None:
+        assert "s3cret" not in repr(error).replace("\\x00", "")
+        error = error.__context__
 
 
 def test_a_piped_passphrase_may_be_in_the_code_page_of_standard_input(pipe):
