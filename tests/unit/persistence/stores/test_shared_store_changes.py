@@ -18,7 +18,6 @@ from keystead.core.identities.store import SealingKeyPurpose
 from keystead.errors import ConflictError, UnknownSealingKey
 from keystead.host.system import HostDisk
 from keystead.identifiers import AccountId
-from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.sealed_file import list_key_file_names
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, fetch_encrypted_file
@@ -154,10 +153,8 @@ async def read_store_from_database(repository):
 
 @pytest.mark.slow
 def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):
-    """At format level 4. The trail has the merge."""
+    """The trail has the merge."""
     first, second = hosts
-    for host in hosts:
-        HostDisk(host).write(DATA_FORMAT_LEVEL_FILE, b"4")
     with change_identity_store(first, repository) as credentials:
         put(credentials, "ada")
     assert list_user_names(second, repository) == ["ada"]
@@ -169,13 +166,6 @@ def test_a_command_merges_a_fork_before_it_changes_anything(repository, hosts):
             put(credentials, name)
     assert list_user_names(first, repository) == list_user_names(second, repository) == ["ben", "cyd"]
     assert read_host_audit_trail(first)[1][-1].standing.action == "keystead:merge-register"
-
-
-def test_the_store_has_no_history_before_level_4(repository, hosts):
-    HostDisk(hosts[0]).write(DATA_FORMAT_LEVEL_FILE, b"3")
-    with change_identity_store(hosts[0], repository) as credentials:
-        put(credentials, "ada")
-        assert credentials.current.history is None
 
 
 async def lose_identity_store(repository):

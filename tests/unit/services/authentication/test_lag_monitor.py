@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -14,10 +15,11 @@ from keystead.errors import RepositoryUnavailable
 from keystead.host.system import HostDisk
 from keystead.identifiers import OperatorId
 from keystead.services.authentication import lag_monitor
+from tests.simulators.identity_trail import SERVICE
 from tests.simulators.loop import simulate
 from tests.simulators.simulated_host import SimClock
 
-REPORTER: Any = SimpleNamespace()
+REPORTER: Any = SimpleNamespace(operator=SERVICE.operator.id, key=SERVICE.key)
 
 
 class Host:
@@ -60,6 +62,7 @@ def run_story(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., 
                 yield host
 
             monkeypatch.setattr(lag_monitor, "open_database_context", open_database)
+            monkeypatch.setattr(lag_monitor, "write_store_report", AsyncMock())
             running = asyncio.create_task(host.monitor.run("database", REPORTER, lambda: True))
             await story(host)
             assert not running.done()

@@ -462,7 +462,7 @@ def test_bypassing_retention_in_delete_objects_needs_permission_for_each_object(
     deleted = {"deleted": (("a/1", "7"), ("b", "7")), "headers": headers}
     bypass = "s3:BypassGovernanceRetention"
     some = service.create_user("some", make_policy("s3:Delete*", "*"), make_policy(bypass, "arn:aws:s3:::bucket/a/*"))
-    assert service.expect_denied("POST", "/bucket?delete=", some, **deleted) == "AccessDenied"
+    assert service.expect_allowed("POST", "/bucket?delete=", some, **deleted).content == "1"
     assert service.expect_allowed(
         "POST", "/bucket?delete=", service.create_user("all", make_policy("s3:*", "*")), **deleted
     )

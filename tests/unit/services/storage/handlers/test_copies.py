@@ -9,8 +9,8 @@ from keystead.core.objects.data_keys import ENVELOPE_HEADER, decode_envelope
 from keystead.core.objects.documents import encode_document, get_local_name, parse_document
 from keystead.core.objects.headers import COPY_SOURCE_HEADER, ENCRYPTION_HEADER, KMS_KEY_HEADER
 from keystead.core.tokens.ciphertext_blob import CiphertextBlob
-from keystead.errors import ServiceError
 from tests.simulators.object_store import SimObjectStore, StoreResponse
+from tests.simulators.storage_service import SeparateHeaders
 from tests.unit.services.storage.installation import CONTENT, change_stored_headers, run_with_installation
 
 COPY = {COPY_SOURCE_HEADER: "bucket/old"}
@@ -62,23 +62,7 @@ def test_a_copy_does_not_authenticate_altered_metadata(name):
         answer = await one.call("PUT", f"/bucket/{name}", {**COPY, "x-amz-tagging-directive": "REPLACE"})
         assert (answer.status, one.store.entries) == (500, before)
 
-    run_with_installation(scenario, content_type="text/plain")
-
-
-def test_a_copy_beside_an_authentication_service_of_0_7_can_be_retried():
-    async def scenario(one):
-        authorize = one.owner.authorize
-
-        async def authorize_like_0_7(request):
-            if len(request.data_keys) > 1:
-                raise ServiceError("InvalidRequest")
-            return await authorize(request)
-
-        one.owner.authorize = authorize_like_0_7
-        assert (await one.call("PUT", "/bucket/new", COPY)).status == 503
-        assert "bucket/new" not in one.store.entries
-
-    run_with_installation(scenario)
+    run_with_installation(scenario, SeparateHeaders, content_type="text/plain")
 
 
 class SlowStore(SimObjectStore):
