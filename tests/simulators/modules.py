@@ -531,6 +531,12 @@ class FrontEnd:
         answer: dict[str, Any] = json.loads(bytes(outcome.body))
         return answer
 
+    def create_confirmed(self) -> KeyId:
+        """Create a key and confirm its material, so that its first use takes only one frame."""
+        key = self.create()
+        self.announce_written_metadata(self.records[key].head)
+        return key
+
     def create(self, **members: Any) -> KeyId:
         """Create a key."""
         return KeyId(self.call_successfully("CreateKey", members)["KeyMetadata"]["KeyId"])

@@ -112,7 +112,7 @@ class TrailReader:
         self.found: set[bytes] = set()
         """The sought digests that occurred in the audit trail."""
         self.has_confirmations = False
-        """Whether the audit trail states which changes were confirmed, as it does from format level 5."""
+        """Whether the audit trail states which changes were confirmed. Those of old modules do not."""
         self.unconfirmed: dict[bytes, AuditEntry] = {}
         """The changes that are neither confirmed nor corrected so far, by request ID."""
         self._changes = changes

@@ -435,9 +435,7 @@ def test_an_upgraded_installation_reports_since_when_its_events_are_complete(loo
     begin_trails_in_old_format(lookup)
     for _ in range(2):
         key = lookup.create_key()
-        for host in lookup.hosts.values():
-            host.start()
-        lookup.front_ends = lookup.make_front_ends()
+        restart_in_old_format(lookup)
     before = lookup.domain.clock.time
     finish_upgrade(lookup)
     encrypt(lookup, key)
@@ -449,8 +447,14 @@ def test_an_upgraded_installation_reports_since_when_its_events_are_complete(loo
 def begin_trails_in_old_format(lookup: EventLookupHost) -> None:
     """Have both modules begin a trail in audit format 1, until ``finish_upgrade``."""
     for host in lookup.hosts.values():
-        host.level = None
         host.log.files.clear()
+    restart_in_old_format(lookup)
+
+
+def restart_in_old_format(lookup: EventLookupHost) -> None:
+    """Restart both modules, so that they go on in audit format 1."""
+    for host in lookup.hosts.values():
+        host.level = None
         with patch.object(vault, "MIN_WRITTEN_FORMAT_LEVEL", 1):
             host.start()
     lookup.front_ends = lookup.make_front_ends()

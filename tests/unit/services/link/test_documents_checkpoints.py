@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.services.link.documents import DomainSyncConnection, DomainVersionSynchronizer
+from keystead.services.link.hosts import KnownHosts
 from tests.simulators.bounded_domain import BoundedDomain, make_disk
 from tests.unit.services.link.joined_hosts import Events
 
@@ -14,7 +15,9 @@ async def synchronize(domain, source, target):
     """Run two links until the target has the newest version."""
     log, loop = Events(), asyncio.get_running_loop()
     sender, receiver = (
-        DomainVersionSynchronizer(DomainDirectory(disk, domain.state.domain_id), disk, lambda *_: None, log, None)
+        DomainVersionSynchronizer(
+            DomainDirectory(disk, domain.state.domain_id), disk, lambda *_: None, log, KnownHosts({})
+        )
         for disk in (source, target)
     )
     ends = [DomainSyncConnection(link, "other", accepted=True) for link in (sender, receiver)]

@@ -17,7 +17,7 @@ def test_a_module_reports_what_it_did_and_refused() -> None:
     """Nothing in a report tells a key or an account."""
     domain = ModuleDomain(1).install_domain_key()
     front_end, module = FrontEnd(domain), domain.hosts[0].module
-    key = front_end.create()
+    key = front_end.create_confirmed()
     request, record = {"KeyId": key, "Plaintext": "AAAA"}, front_end.records[key]
     front_end.call_successfully("Encrypt", request, record)
     altered = structs.replace(record, attachments={**record.attachments, POLICY_ATTACHMENT: b"{}"})

@@ -25,7 +25,7 @@ class AuditedFrontEnd:
     def __init__(self) -> None:
         self.domain = ModuleDomain(1).install_domain_key()
         self.front_end = FrontEnd(self.domain)
-        self.keys = [self.front_end.create(), self.front_end.create()]
+        self.keys = [self.front_end.create_confirmed(), self.front_end.create_confirmed()]
         self.arns = [key_arn(REGION, ACCOUNT, key) for key in self.keys]
 
     def make_item(self, action: str, members: dict[str, Any], *keys: int, **changed: Any) -> WorkItem:

@@ -28,12 +28,6 @@ def try_encrypt(front_end, key, record=None):
     return front_end.submit_one("Encrypt", body, record or front_end.records[key]).code
 
 
-def create_confirmed_key(front_end):
-    key = front_end.create()
-    front_end.announce_written_metadata(front_end.records[key].head)
-    return key
-
-
 def rotate(front_end, key, record):
     front_end.call_successfully("RotateKeyOnDemand", {"KeyId": key}, record)
     return front_end.records[key]
@@ -51,7 +45,7 @@ def test_a_new_key_encrypts_only_after_its_confirmation(front_end):
 
 def test_a_confirmed_rotation_does_not_confirm_another_one_with_the_same_version_number(front_end):
     """A failover discarded the first rotation, and the client repeated it on the new primary."""
-    key = create_confirmed_key(front_end)
+    key = front_end.create_confirmed()
     original = front_end.records[key]
     discarded, stored = rotate(front_end, key, original), rotate(front_end, key, original)
     assert try_encrypt(front_end, key, stored) == UNCONFIRMED_MATERIAL_ERROR_CODE
@@ -61,7 +55,7 @@ def test_a_confirmed_rotation_does_not_confirm_another_one_with_the_same_version
 
 
 def test_a_module_that_missed_the_confirmation_still_decrypts(front_end):
-    key = create_confirmed_key(front_end)
+    key = front_end.create_confirmed()
     ciphertext = front_end.call_successfully("Encrypt", {"KeyId": key, "Plaintext": "eA=="}, front_end.records[key])
     other, record = connect_front_end(front_end.domain, 1), front_end.records[key]
     assert try_encrypt(other, key, record) == UNCONFIRMED_MATERIAL_ERROR_CODE
@@ -81,7 +75,7 @@ def test_old_material_needs_no_confirmation(front_end):
 def test_the_oldest_confirmation_is_evicted(front_end, monkeypatch):
     monkeypatch.setattr(new_material, "CONFIRMATION_BUCKETS", 1)
     monkeypatch.setattr(new_material, "MAX_CONFIRMATIONS_PER_BUCKET", 2)
-    keys = [create_confirmed_key(front_end) for _ in range(3)]
+    keys = [front_end.create_confirmed() for _ in range(3)]
     assert [try_encrypt(front_end, key) for key in keys] == [UNCONFIRMED_MATERIAL_ERROR_CODE, "", ""]
 
 

@@ -108,6 +108,7 @@ def rotation() -> Rotation:
         "CiphertextBlob"
     ]
     front_end.call_successfully("RotateKeyOnDemand", {"KeyId": key}, front_end.records[key])
+    front_end.announce_written_metadata(front_end.records[key].head)
     old = domain.state.newest_key_id
     domain.install(domain.propose(AddDomainKey()))
     return Rotation(

@@ -79,7 +79,7 @@ def service() -> Service:
     """A new domain with one module."""
     domain = ModuleDomain(1).install_domain_key()
     front_end = FrontEnd(domain)
-    return Service(domain, front_end, front_end.create(), front_end.create())
+    return Service(domain, front_end, front_end.create_confirmed(), front_end.create_confirmed())
 
 
 def test_decrypt_returns_the_plaintext(service: Service) -> None:
