@@ -1,7 +1,6 @@
 """Has a module that has left the domain destroy the key with which it received domain keys, and records that."""
 
-import time
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import Final
 
 from keystead import errors
@@ -10,9 +9,9 @@ from keystead.admin.domain.requests import RequestOptions, request_change
 from keystead.core.domain.change_request import MarkSealingKeysDestroyed
 from keystead.host.service_names import format_socket_address
 from keystead.host.terminal import ExitStatus, keep_output_clear, print_message
+from keystead.host.waiting import poll
 
-_MAX_POLLS: Final = 20
-_POLL_INTERVAL_SECONDS: Final = 0.25
+_REMOVAL_TIMEOUT_SECONDS: Final = 5.0
 """A module may learn of its removal a moment after the remaining members."""
 
 
@@ -35,9 +34,7 @@ def destroy_sealing_key(source: documents.DomainDocumentLocation, name: str, opt
 
 def request_destruction(client: peers.LocalServicesClient, address: str) -> bytes:
     """Have a removed module destroy its key, and return its attestation; raises PeerUnavailable or Refusal."""
-    for _ in range(_MAX_POLLS):
-        try:
+    for _ in poll(_REMOVAL_TIMEOUT_SECONDS):
+        with suppress(errors.StillMember, errors.NotShredded):
             return client.request_sealing_key_destruction(address)
-        except (errors.StillMember, errors.NotShredded):
-            time.sleep(_POLL_INTERVAL_SECONDS)
     return client.request_sealing_key_destruction(address)

@@ -38,13 +38,13 @@ from keystead.host.service_names import (
     write_module_list,
 )
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_lines, print_message
+from keystead.host.waiting import poll_async
 from keystead.output.formatting import format_command
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.security_module.state import module_file
 
 MODULE_START_TIMEOUT_SECONDS: Final = 20.0
-_POLL_INTERVAL_SECONDS: Final = 0.2
 _RETRY_ADVICE: Final = "then run the same command again"
 _STARTUP_ERROR_PREFIX: Final = "keystead: "
 """Prefix of the log line in which a service reports why it cannot start."""
@@ -241,19 +241,15 @@ def _is_member(state: DomainState, name: str) -> bool:
 
 async def _wait_for_fingerprint(name: str, address: str, log: str) -> str:
     """Wait until a module responds, and return its fingerprint."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + MODULE_START_TIMEOUT_SECONDS
-    while True:
+    async for _ in poll_async(MODULE_START_TIMEOUT_SECONDS):
         try:
             return await asyncio.to_thread(fetch_fingerprint, address)
         except errors.OperatorError:
             if (problem := _read_device_error(name)) is not None:
                 raise errors.OperatorError(f"{name} is waiting for its HSM: {problem}", _RETRY_ADVICE) from None
-            if loop.time() > deadline:
-                raise errors.UnreachableError(
-                    f"{name} does not respond", f"check that Keystead is running, and read {log}; {_RETRY_ADVICE}"
-                ) from None
-        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+    raise errors.UnreachableError(
+        f"{name} does not respond", f"check that Keystead is running, and read {log}; {_RETRY_ADVICE}"
+    )
 
 
 def _read_device_error(name: str) -> str | None:

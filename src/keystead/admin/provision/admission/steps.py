@@ -8,8 +8,6 @@ import asyncio
 import os
 import socket
 import sys
-import time
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import ClassVar, Final, TypeAlias
@@ -42,6 +40,7 @@ from keystead.host.data_directory import locate_repository
 from keystead.host.small_files import read_small_stream
 from keystead.host.startup_time import extend_startup_timeout
 from keystead.host.terminal import ExitStatus, print_lines
+from keystead.host.waiting import wait_until_solved
 from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.domain_tokens import SqlTokenRepository
 from keystead.persistence.engines.engine import open_database_context
@@ -54,7 +53,6 @@ FAILOVER_TIMEOUT_SECONDS: Final = 120.0
 INSTALL_TIMEOUT_SECONDS: Final = 120.0
 START_TIMEOUT_SECONDS: Final = 300.0
 """Includes the time to clone the database."""
-_POLL_INTERVAL_SECONDS: Final = 0.5
 _SYSTEM_ROOT: Final = Path("/")
 _MAX_STEP_BYTES: Final = 256 * 1024 * 1024
 """Below any other root, systemd does not run the services."""
@@ -95,9 +93,9 @@ class ReadDocuments(_Step, frozen=True):
         advice = (
             f"run {format_command('domain', 'status')}. Start what is missing, or first remove lost hosts with --lost"
         )
-        _wait(partial(self._find_obstacle, state, needs_members=False), FAILOVER_TIMEOUT_SECONDS, advice)
+        wait_until_solved(partial(self._find_obstacle, state, needs_members=False), FAILOVER_TIMEOUT_SECONDS, advice)
         if self.needs_members:
-            _wait(partial(self._find_obstacle, state, needs_members=True), CONNECT_TIMEOUT_SECONDS, advice)
+            wait_until_solved(partial(self._find_obstacle, state, needs_members=True), CONNECT_TIMEOUT_SECONDS, advice)
         return join_hosts.read_public_documents(state)
 
     def _find_obstacle(self, state: Path, *, needs_members: bool) -> str:
@@ -219,7 +217,9 @@ class StartModules(_Step, frozen=True):
         systemd_units.run_command("systemctl", "start", *map(systemd_units.format_unit_name, services))
         for module in modules:
             advice = f"read journalctl -u {systemd_units.format_unit_name(module)}"
-            _wait(partial(_find_service_problem, module, must_be_ready=False), CONNECT_TIMEOUT_SECONDS, advice)
+            wait_until_solved(
+                partial(_find_service_problem, module, must_be_ready=False), CONNECT_TIMEOUT_SECONDS, advice
+            )
 
 
 class Connect(_Step, frozen=True):
@@ -231,7 +231,9 @@ class Connect(_Step, frozen=True):
 
     def run(self, _: Path) -> None:
         """Run the step."""
-        _wait(self._try_to_connect, CONNECT_TIMEOUT_SECONDS, "check the address, and the firewalls of both hosts")
+        wait_until_solved(
+            self._try_to_connect, CONNECT_TIMEOUT_SECONDS, "check the address, and the firewalls of both hosts"
+        )
 
     def _try_to_connect(self) -> str:
         try:
@@ -304,7 +306,7 @@ class WaitUntilServing(_Step, frozen=True):
         """Run the step."""
         if root == _SYSTEM_ROOT:
             timeout_seconds = extend_startup_timeout(START_TIMEOUT_SECONDS, production.STATE_DIRECTORY)
-            _wait(self._find_problem, timeout_seconds, f"run {format_command('status')}")
+            wait_until_solved(self._find_problem, timeout_seconds, f"run {format_command('status')}")
 
     def _find_problem(self) -> str:
         if _locate_configuration(service_names.DATABASE_AGENT_SERVICE).exists() and not self._has_database_copy():
@@ -374,14 +376,6 @@ def run_step(root: Path, version: str) -> int:
     result = step.run(root)
     print_lines("", msgspec.json.encode(result).decode())  # the last line, whatever the step or a login script printed
     return ExitStatus.DONE
-
-
-def _wait(find_problem: Callable[[], str], timeout_seconds: float, advice: str) -> None:
-    deadline = time.monotonic() + timeout_seconds
-    while problem := find_problem():
-        if time.monotonic() > deadline:
-            raise UnreachableError(problem, advice)
-        time.sleep(_POLL_INTERVAL_SECONDS)
 
 
 def _find_service_problem(service: str, *, must_be_ready: bool = True) -> str:

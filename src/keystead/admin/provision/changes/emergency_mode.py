@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import time
 from collections.abc import Mapping
 from typing import Final
 from urllib.parse import urlsplit
@@ -23,12 +22,12 @@ from keystead.host.endpoint import fetch_component_health, read_endpoint_file
 from keystead.host.questions import require_yes
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
+from keystead.host.waiting import poll
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.persistence.emergency_switch import EMERGENCY_FILE, read_expiry
 from keystead.transport.unix import is_listening
 
 START_TIMEOUT_SECONDS: Final = 120.0
-_POLL_INTERVAL_SECONDS: Final = 0.5
 _RISK: Final = (
     "This host's copy of the database may lack recent changes, and gets none while the other hosts are away. "
     "Keys that were disabled or shredded, and grants or access keys that were revoked, may therefore work here again. "
@@ -105,14 +104,11 @@ def _record_in_audit_trail(action: str, details: dict[str, str]) -> None:
 
 
 def _wait_until_front_end_serves() -> None:
-    deadline = time.monotonic() + START_TIMEOUT_SECONDS
-    while not _can_use_keys(_fetch_front_end_health()):
-        if time.monotonic() > deadline:
-            raise UnreachableError(
-                "emergency mode is on, but this host does not serve requests yet",
-                f"see what is missing: {format_command('status')}, and journalctl -u {DATABASE_SERVER_UNIT}",
-            )
-        time.sleep(_POLL_INTERVAL_SECONDS)
+    if not any(_can_use_keys(_fetch_front_end_health()) for _ in poll(START_TIMEOUT_SECONDS, interval_seconds=0.5)):
+        raise UnreachableError(
+            "emergency mode is on, but this host does not serve requests yet",
+            f"see what is missing: {format_command('status')}, and journalctl -u {DATABASE_SERVER_UNIT}",
+        )
 
 
 def _fetch_front_end_health() -> Mapping[str, bool]:

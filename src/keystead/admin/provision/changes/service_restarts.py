@@ -18,12 +18,12 @@ from keystead.host.config.service_table import SERVICES
 from keystead.host.layout import format_compose_command
 from keystead.host.service_names import detect_root_slot, is_security_module_name, read_module_list
 from keystead.host.terminal import print_message
+from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork
 
 RESTART_TIMEOUT_SECONDS: Final = 120.0
-_POLL_INTERVAL_SECONDS: Final = 0.2
 _SETTLING_SECONDS: Final = 2.0
 """A restarted module reports ready before it holds the others' root secrets again. They try four times a second."""
 
@@ -108,18 +108,15 @@ def restart_and_wait(service_name: str, *, must_be_ready: bool) -> None:
     unit = systemd_units.format_unit_name(service_name)
     require_safe_restart(service_name)
     systemd_units.run_command("systemctl", "restart", unit)
-    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
-    while True:
+    for _ in poll(RESTART_TIMEOUT_SECONDS):
         health = _read_health(service_name)
         if health.ready if must_be_ready else health.live:
-            break
-        if time.monotonic() > deadline:
-            raise UnreachableError(
-                f"{unit} is still not ready {RESTART_TIMEOUT_SECONDS:.0f} s after it was started: {health.problem}",
-                f"read journalctl -u {unit}, and repeat the command",
-            )
-        time.sleep(_POLL_INTERVAL_SECONDS)
-    print_message(f"{unit} runs")
+            print_message(f"{unit} runs")
+            return
+    raise UnreachableError(
+        f"{unit} is still not ready {RESTART_TIMEOUT_SECONDS:.0f} s after it was started: {health.problem}",
+        f"read journalctl -u {unit}, and repeat the command",
+    )
 
 
 def _read_health(service_name: str) -> HealthReport:

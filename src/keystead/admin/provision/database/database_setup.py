@@ -4,6 +4,7 @@ Only keys and certificates are created here. The database agent does the rest, a
 """
 
 import asyncio
+import math
 import shutil
 from collections.abc import Collection
 from contextlib import suppress
@@ -35,6 +36,7 @@ from keystead.host import builtin_database, open_directories, service_names
 from keystead.host.config import production, schema, toml_io
 from keystead.host.config.service_table import list_database_clients
 from keystead.host.system import HostDisk, fsync_directory
+from keystead.host.waiting import poll_async
 from keystead.identifiers import DomainId
 from keystead.persistence.engines import postgresql, service_users
 from keystead.primitives import pinned_certificates
@@ -227,13 +229,11 @@ async def _wait_until_usable(url: str, file: str = files.SERVER_ADDRESSES_FILE) 
     """Wait until the agent has published a file, and the server accepts a connection."""
     try:
         async with asyncio.timeout(STARTUP_TIMEOUT_SECONDS):
-            while not (builtin_database.PUBLIC_DIRECTORY / file).exists():  # noqa: ASYNC110 - another process writes it
-                await asyncio.sleep(0.2)
-            while True:
-                with suppress(OperatorError, RepositoryUnavailable):  # the user may not exist yet
-                    await (await postgresql.connect(url)).close()
-                    return
-                await asyncio.sleep(0.2)
+            async for _ in poll_async(math.inf):  # the timeout above also ends a connection attempt that hangs
+                if (builtin_database.PUBLIC_DIRECTORY / file).exists():
+                    with suppress(OperatorError, RepositoryUnavailable):  # the user may not exist yet
+                        await (await postgresql.connect(url)).close()
+                        return
     except TimeoutError:
         raise UnreachableError(
             f"the database has not started within {STARTUP_TIMEOUT_SECONDS:.0f} seconds",

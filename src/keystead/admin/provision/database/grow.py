@@ -5,10 +5,10 @@ only finishes. The security modules keep running, and their files are not read.
 """
 
 import asyncio
+import math
 import shlex
 import shutil
 import socket
-import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -38,6 +38,7 @@ from keystead.host.config.toml_io import read_fields
 from keystead.host.data_directory import GROWTH_DIRECTORY
 from keystead.host.system import fsync_directory
 from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.waiting import poll
 from keystead.persistence.engines import engine
 from keystead.persistence.engines.service_users import SERVICES_WITH_DATABASE_ACCESS
 
@@ -46,7 +47,6 @@ _STATE: Final = production.STATE_DIRECTORY
 _WORK_DIRECTORY: Final = _STATE / GROWTH_DIRECTORY
 _GATE_DROP_IN_FILE: Final = "growing.conf"
 _SERVICES_RESTARTED_LATER: Final = (service_names.HOST_LINK_SERVICE, service_names.METRICS_SERVICE)
-_POLL_INTERVAL_SECONDS: Final = 0.1
 
 
 class GrowthReport(msgspec.Struct, frozen=True):
@@ -191,11 +191,10 @@ def _sync_file_systems() -> None:
 def _send_to_gate(units: Collection[str]) -> None:
     """Return when the units have stopped. They are restarted, so that they come back if this process is killed."""
     systemd_units.run_command("systemctl", "restart", "--no-block", *units)
-    while True:  # systemd kills a service that takes too long to stop
+    for _ in poll(math.inf, interval_seconds=0.1):  # systemd kills a service that takes too long to stop
         shown = systemd_units.run_command("systemctl", "show", "--property=MainPID,ActiveState", "--value", *units)
         if set(shown.split()) <= {"0", "inactive", "activating", "failed"}:
             return
-        time.sleep(_POLL_INTERVAL_SECONDS)
 
 
 def _remove_gate(switch: DatabaseSwitch) -> None:

@@ -5,7 +5,6 @@ through that renewal, so the target restores this host at every moment.
 """
 
 import asyncio
-import time
 from collections.abc import Collection, Sequence
 from contextlib import chdir
 from pathlib import Path
@@ -30,6 +29,7 @@ from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, Refu
 from keystead.host.advice import format_command
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostClock
+from keystead.host.waiting import wait_until_solved
 from keystead.identifiers import ModuleId
 from keystead.output.printing import TerminalDialog
 from keystead.persistence.stores.stream_reports import read_stream_reports
@@ -37,7 +37,6 @@ from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 
 BY_HAND: Final = "renew each module by hand before a rotation (docs/how-to/rotate-domain-keys.md#heal-by-hand)"
-_POLL_INTERVAL_SECONDS: Final = 0.25
 _INSTALL_TIMEOUT_SECONDS: Final = 120.0
 
 
@@ -107,11 +106,8 @@ def _require_renewable_domain(data: Path) -> None:
 
 def _wait_until_settled() -> None:
     """Raise UnreachableError if a renewal would wait for a module, and so block even that module's removal."""
-    deadline = time.monotonic() + host_removal.RECONNECT_TIMEOUT_SECONDS
-    while problem := _find_unfinished_business():
-        if time.monotonic() > deadline:
-            raise UnreachableError(problem, f"follow {format_command('domain', 'status')}")
-        time.sleep(_POLL_INTERVAL_SECONDS)
+    advice = f"follow {format_command('domain', 'status')}"
+    wait_until_solved(_find_unfinished_business, host_removal.RECONNECT_TIMEOUT_SECONDS, advice, interval_seconds=0.25)
 
 
 def _find_unfinished_business() -> str:

@@ -5,7 +5,6 @@ The plan is stored until all of it is done. The domain and the host's files show
 
 import asyncio
 import tarfile
-import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import chdir, contextmanager, suppress
 from pathlib import Path
@@ -35,6 +34,7 @@ from keystead.host.exit_status import ExitStatus
 from keystead.host.layout import LayoutName, format_compose_command
 from keystead.host.output_file import create_output_file
 from keystead.host.system import HostClock, HostDisk
+from keystead.host.waiting import poll
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.transport.clients.coordinator_client import fetch_status
@@ -46,7 +46,6 @@ _PLAN_DIRECTORY: Final = data_directory.RUN_DIRECTORY / "key-replacement"
 """No service of a production host can read it, and no backup has it."""
 _PLAN_FILE: Final = "plan"
 _DOMAIN_TIMEOUT_SECONDS: Final = 30.0
-_POLL_INTERVAL_SECONDS: Final = 0.1
 
 
 class Incident(NamedTuple):
@@ -245,17 +244,15 @@ def _read_region(directory: Path) -> Region:
 def _wait_for_domain(directory: Path) -> DomainDirectory:
     """Return the domain once it can take another change, as after a restart or an interrupted installation."""
     address = service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
-    deadline = time.monotonic() + _DOMAIN_TIMEOUT_SECONDS
-    while True:
+    for _ in poll(_DOMAIN_TIMEOUT_SECONDS, interval_seconds=0.1):
         status = None
         with suppress(errors.PeerUnavailable), chdir(directory):
             status = asyncio.run(fetch_status(UnixNetwork(), address))
         domain = read_domain(DomainDocumentLocation(data=directory))
-        if (error := _find_obstacle(status, domain, directory)) is None:
+        if (obstacle := _find_obstacle(status, domain, directory)) is None:
             return domain
-        if time.monotonic() > deadline:
-            raise error
-        time.sleep(_POLL_INTERVAL_SECONDS)
+        error = obstacle
+    raise error
 
 
 def _find_obstacle(status: DomainStatus | None, domain: DomainDirectory, data: Path) -> errors.OperatorError | None:

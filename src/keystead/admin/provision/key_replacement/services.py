@@ -3,7 +3,6 @@
 import asyncio
 import os
 import signal
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import chdir, suppress
 from pathlib import Path
@@ -21,6 +20,7 @@ from keystead.host.service_names import HOST_LINK_SERVICE, OPERATOR_KEY_FILE, lo
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
+from keystead.host.waiting import poll
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport import unix
@@ -28,7 +28,6 @@ from keystead.transport.monitoring import read_reports_from_processes
 
 SERVICES_WITH_KEYS: Final = tuple(name for name in OPERATOR_PERMISSION_BY_SERVICE if name != HOST_LINK_SERVICE)
 """The key of a link identifies its host, so it is replaced only together with the host."""
-_POLL_INTERVAL_SECONDS: Final = 0.2
 
 
 class _Process(NamedTuple):
@@ -102,12 +101,10 @@ def _restart_supervised_process(process: _Process, since: float) -> None:
         return
     with suppress(ProcessLookupError):
         os.kill(process_id, signal.SIGTERM)
-    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
-    while time.monotonic() < deadline:
+    for _ in poll(RESTART_TIMEOUT_SECONDS):
         started, is_ready = process.read_start_and_readiness()
         if started >= since and (is_ready or not was_ready):
             return
-        time.sleep(_POLL_INTERVAL_SECONDS)
     raise UnreachableError(
         f"{process.service} is still not ready {RESTART_TIMEOUT_SECONDS:.0f} s after it was told to restart",
         f"{get_layout().advise_log(process.service)}, and repeat this command",

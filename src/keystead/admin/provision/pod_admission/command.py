@@ -1,7 +1,6 @@
 """Surveys the pods, has the operator confirm the differences, and installs them."""
 
 import asyncio
-import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -23,6 +22,7 @@ from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import pods
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.waiting import poll
 from keystead.output.printing import TerminalDialog
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork, parse_socket_path
@@ -80,18 +80,17 @@ def _survey_pods(
 def _repeat_until_reachable(
     cluster: Cluster, workloads: pod_keys.Workloads, timeout_seconds: int, action: Callable[[], T]
 ) -> T:
-    deadline, reported = time.monotonic() + timeout_seconds, ""
-    while True:
+    reported = ""
+    for waited in poll(timeout_seconds, _POLL_INTERVAL_SECONDS):
         try:
             _require_running_pods(cluster, workloads)
             return action()
         except UnreachableError as error:
-            if time.monotonic() >= deadline:
-                raise
-            if error.problem != reported:
+            last_error = error
+            if error.problem != reported and waited < timeout_seconds:
                 reported = error.problem
                 print_message(f"waiting: {reported}")
-        time.sleep(_POLL_INTERVAL_SECONDS)
+    raise last_error
 
 
 def _require_running_pods(cluster: Cluster, workloads: pod_keys.Workloads) -> None:
@@ -173,6 +172,6 @@ def _install_changes(
 
 
 def _wait_for_abandonment(data: Path, timeout_seconds: int) -> None:
-    deadline = time.monotonic() + timeout_seconds
-    while _fetch_status(data).in_flight is not None and time.monotonic() < deadline:
-        time.sleep(_POLL_INTERVAL_SECONDS)
+    for _ in poll(timeout_seconds, _POLL_INTERVAL_SECONDS):
+        if _fetch_status(data).in_flight is None:
+            return

@@ -4,7 +4,6 @@ The server restarts only if its Patroni differs. If it is the primary, it first 
 """
 
 import asyncio
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -28,6 +27,7 @@ from keystead.host.config.schema import DatabaseConfiguration
 from keystead.host.config.toml_io import load
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
 from keystead.services.database import files, patroni
 
@@ -74,14 +74,16 @@ def upgrade_server() -> bool:
     cluster = PatroniClusterClient()
     name, before = cluster.own_name, _fetch_server_states(cluster)
     if before.get(name) == "primary" and {"synchronous", "standby"} & set(before.values()):
-        _wait_until(cluster, lambda standings: _switch_over_if_primary(cluster, standings), "no standby has taken over")
+        _wait_for_servers(
+            cluster, lambda standings: _switch_over_if_primary(cluster, standings), "no standby has taken over"
+        )
         print_message("the primary of the database has handed over")
     systemd_units.run_command("systemctl", "restart", DATABASE_SERVER_UNIT)
     if before.get(name) in _HEALTHY_SERVER_STATES:
         # Wait until the cluster has its primary and synchronous standby again, so that it is safe to restart the next
         # host.
         needed = {"primary", "synchronous"} & set(before.values())
-        _wait_until(
+        _wait_for_servers(
             cluster,
             lambda standings: standings.get(name) in _HEALTHY_SERVER_STATES and needed <= set(standings.values()),
             f"{DATABASE_SERVER_UNIT} has not rejoined the cluster after its restart",
@@ -106,16 +108,15 @@ def _fetch_server_states(cluster: PatroniClusterClient) -> dict[str, Standing]:
     return classify_servers(statuses, statuses)
 
 
-def _wait_until(cluster: PatroniClusterClient, is_done: Callable[[Mapping[str, Standing]], bool], failure: str) -> None:
-    deadline = time.monotonic() + STEP_TIMEOUT_SECONDS
-    while not is_done(_fetch_server_states(cluster)):
-        if time.monotonic() > deadline:
-            raise UnreachableError(
-                failure,
-                f"check the output of {format_command('status')} and journalctl -u {DATABASE_SERVER_UNIT}, "
-                "then retry the upgrade",
-            )
-        time.sleep(POLL_INTERVAL_SECONDS)
+def _wait_for_servers(
+    cluster: PatroniClusterClient, is_done: Callable[[Mapping[str, Standing]], bool], failure: str
+) -> None:
+    if not any(is_done(_fetch_server_states(cluster)) for _ in poll(STEP_TIMEOUT_SECONDS, POLL_INTERVAL_SECONDS)):
+        raise UnreachableError(
+            failure,
+            f"check the output of {format_command('status')} and journalctl -u {DATABASE_SERVER_UNIT}, "
+            "then retry the upgrade",
+        )
 
 
 def _is_running_different_patroni_version() -> bool:

@@ -1,7 +1,6 @@
 """``keystead upgrade``: shows the format level and what an upgrade ends, and raises it (``spec/format-level.md``)."""
 
 import asyncio
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -25,6 +24,7 @@ from keystead.host.layout import LayoutName
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
 from keystead.output.printing import print_result
 from keystead.output.result import Remark, Result
@@ -35,7 +35,6 @@ from keystead.transport.unix import UnixNetwork
 
 _MAX_WAIT_FOR_COORDINATOR_SECONDS: Final = 5.0
 """How long to wait for the coordinator to write the level to the domain directory, which it does once a second."""
-_POLL_INTERVAL_SECONDS: Final = 0.05
 
 
 def show_upgrade(data: Path, *, as_json: bool) -> int:
@@ -112,9 +111,9 @@ def _wait_until_format_level_is_written(level: int) -> None:
 
     The level is in force even if the wait times out.
     """
-    deadline = time.monotonic() + _MAX_WAIT_FOR_COORDINATOR_SECONDS
-    while read_data_format_level(HostDisk(DOMAIN_DIRECTORY)) < level and time.monotonic() < deadline:
-        time.sleep(_POLL_INTERVAL_SECONDS)
+    for _ in poll(_MAX_WAIT_FOR_COORDINATOR_SECONDS, interval_seconds=0.05):
+        if read_data_format_level(HostDisk(DOMAIN_DIRECTORY)) >= level:
+            return
 
 
 def _prevent_rollback(level: int) -> None:

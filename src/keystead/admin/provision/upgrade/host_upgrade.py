@@ -7,7 +7,6 @@ rollback. The previous program stays installed too, because each version has its
 import asyncio
 import re
 import shutil
-import time
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -33,6 +32,7 @@ from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.endpoint import fetch_component_health, read_endpoint_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
 from keystead.persistence.domain.domain_directory import read_data_format_level
 
@@ -43,7 +43,6 @@ PROGRESS_FILE: Final = production.STATE_DIRECTORY / "upgrade.json"
 COMMAND_SYMLINK: Final = Path("/usr/local/bin/keystead")
 """The symbolic link through which operators run ``keystead``."""
 RESTART_TIMEOUT_SECONDS: Final = 120.0
-_POLL_INTERVAL_SECONDS: Final = 0.2
 _KEYS_UNUSABLE_MESSAGE: Final = "leaves keys unusable"
 _SERVICES_UPGRADED_FIRST: Final = (
     service_names.COORDINATOR_SERVICE,
@@ -308,15 +307,14 @@ def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
     before = progress.setdefault(unit, now) | (now & {_KEYS_UNUSABLE_MESSAGE})
     HostDisk(PROGRESS_FILE.parent, public=True).write(PROGRESS_FILE.name, msgspec.json.encode(progress))
     systemd_units.run_command("systemctl", "restart", unit)
-    deadline = time.monotonic() + RESTART_TIMEOUT_SECONDS
-    while new := _find_problems(configuration) - before:
-        if time.monotonic() > deadline:
-            raise UnreachableError(
-                f"{unit} did not recover after its restart: it {' and '.join(sorted(new))}",
-                f"read journalctl -u {unit} and try again, or roll back: {format_command('upgrade', 'host', '--back')}",
-            )
-        time.sleep(_POLL_INTERVAL_SECONDS)
-    print_message(f"{unit} is ready")
+    for _ in poll(RESTART_TIMEOUT_SECONDS):
+        if not (new := _find_problems(configuration) - before):
+            print_message(f"{unit} is ready")
+            return
+    raise UnreachableError(
+        f"{unit} did not recover after its restart: it {' and '.join(sorted(new))}",
+        f"read journalctl -u {unit} and try again, or roll back: {format_command('upgrade', 'host', '--back')}",
+    )
 
 
 def _find_problems(configuration: Path) -> set[str]:
