@@ -5,7 +5,6 @@ declares one host lost while another is lost too would therefore wait forever an
 """
 
 import asyncio
-import time
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final, TypeGuard
@@ -22,6 +21,7 @@ from keystead.core.failures import FailureCode
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, Refusal, UnreachableError
 from keystead.host import service_names
 from keystead.host.advice import format_remote_command
+from keystead.host.waiting import poll_async
 from keystead.output.formatting import format_command
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.transport.clients import coordinator_client
@@ -29,7 +29,6 @@ from keystead.transport.unix import UnixNetwork, parse_socket_path
 
 RECONNECT_TIMEOUT_SECONDS: Final = 15.0
 """How long a coordinator that has just started or become the leader may need to reach the running modules."""
-_POLL_INTERVAL_SECONDS: Final = 0.25
 
 
 def read_host_history(domain: DomainDirectory) -> hosts.HostHistory:
@@ -157,16 +156,16 @@ def require_remaining_members_reachable(
 async def _wait_for_members(members: Collection[bytes], data: Path, timeout_seconds: float) -> set[bytes]:
     """Wait until the coordinator has reached each of these members; return those still missing at the timeout."""
     address = f"unix:{data / parse_socket_path(service_names.format_socket_address(service_names.COORDINATOR_SERVICE))}"
-    missing, deadline = set(members), time.monotonic() + timeout_seconds
-    while True:
+    missing = set(members)
+    async for _ in poll_async(timeout_seconds):
         try:
             status = await coordinator_client.fetch_status(UnixNetwork(), address)
         except PeerUnavailable:
             return set()
         missing -= {module.module for module in status.modules if module.reachable}
-        if not missing or time.monotonic() >= deadline:
-            return missing
-        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+        if not missing:
+            break
+    return missing
 
 
 def _format_removal_command(

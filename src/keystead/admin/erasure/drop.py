@@ -39,6 +39,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.protocols.coordination import RotationAction, RotationStatus
 from keystead.host.advice import complete_commands, format_command
 from keystead.host.data_directory import locate_repository
+from keystead.host.waiting import poll
 from keystead.identifiers import DomainKeyId, KeyId
 from keystead.output.result import Dialog, Remark
 from keystead.persistence.database import Database
@@ -50,6 +51,7 @@ from keystead.primitives.openssh import OperatorKey
 T = TypeVar("T")
 
 QUESTION: Final = "Drop the old domain keys? Nobody can undo this."
+_DOCUMENT_TIMEOUT_SECONDS: Final = 10.0
 _POLL_INTERVAL_SECONDS: Final = 0.5
 _POLLS_BETWEEN_MESSAGES: Final = 600
 _POLLS_BEFORE_FIRST_MESSAGE: Final = 20
@@ -236,10 +238,9 @@ def drop_keys(run: Run, keys: Sequence[DomainKeyId]) -> str:
 
 def _wait_for_documents(version: int) -> None:
     """Wait briefly for a version's token, which reaches a host without the leading coordinator through its link."""
-    for _ in range(_MAX_POLLS_WITHOUT_PROGRESS):
+    for _ in poll(_DOCUMENT_TIMEOUT_SECONDS, _POLL_INTERVAL_SECONDS):
         if read_state().version >= version:
             return
-        time.sleep(_POLL_INTERVAL_SECONDS)
 
 
 def back_up_new_secrets(run: Run) -> None:

@@ -14,13 +14,13 @@ from keystead.core.identities import store_reports
 from keystead.errors import KeysteadError
 from keystead.host.advice import format_remote_command
 from keystead.host.terminal import ExitStatus, print_message
+from keystead.host.waiting import poll_async
 from keystead.identifiers import OperatorId
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.identity_store_reports import read_store_reports
 
 _WAIT_SECONDS: Final = 2 * store_reports.REPORT_INTERVAL_SECONDS
-_POLL_INTERVAL_SECONDS: Final = 0.1
 
 
 def warn_of_hosts_without_change(data: Path, database_url: str, own: OperatorId, generation: int) -> ExitStatus:
@@ -44,14 +44,13 @@ def warn_of_hosts_without_change(data: Path, database_url: str, own: OperatorId,
 
 async def _wait_for_hosts(url: str, state: DomainState, services: set[OperatorId], generation: int) -> set[OperatorId]:
     """Return the authentication services that do not report the generation in time."""
-    deadline = time.monotonic() + _WAIT_SECONDS
     async with open_database_context(url) as database:
-        while True:
+        async for _ in poll_async(_WAIT_SECONDS, interval_seconds=0.1):
             reports = await read_store_reports(database, state)
             lacking = services - {report.operator for report in reports.values() if report.generation >= generation}
-            if not lacking or time.monotonic() >= deadline:
-                return lacking
-            await asyncio.sleep(_POLL_INTERVAL_SECONDS)
+            if not lacking:
+                break
+    return lacking
 
 
 def _name_hosts(domain: DomainDirectory, services: Collection[OperatorId]) -> list[str]:
@@ -64,14 +63,12 @@ def _name_hosts(domain: DomainDirectory, services: Collection[OperatorId]) -> li
 async def is_newer_store_in_use(database_url: str, state: DomainState, generation: int) -> bool:
     """Return whether a host is serving with a higher generation; raises RepositoryError."""
     detector = store_reports.LagDetector()
-    deadline = time.monotonic() + store_reports.MAX_SILENCE_SECONDS
     async with open_database_context(database_url) as database:
-        while time.monotonic() < deadline:
+        async for _ in poll_async(store_reports.MAX_SILENCE_SECONDS, interval_seconds=0.1):
             reports = await read_store_reports(database, state)
             if all(report.generation <= generation for report in reports.values()):
                 return False
             detector.observe(reports, time.monotonic())
             if detector.find_newest_generation(time.monotonic()) > generation:
                 return True
-            await asyncio.sleep(_POLL_INTERVAL_SECONDS)
     return False

@@ -54,6 +54,7 @@ from keystead.host.safe_paths import (
     require_trusted_link,
     write_new_file,
 )
+from keystead.host.waiting import poll
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Statement, Transaction
 from keystead.persistence.domain import backups, domain_directory
@@ -262,10 +263,9 @@ def wait_for_domain_documents(data: Path, domain: str) -> None:
         newest = asyncio.run(_query_newest_domain_version(repository))
     except RepositoryUnavailable as error:
         raise _build_copy_error(format_display_name(repository), error) from None
-    for _ in range(_DOCUMENT_SYNC_TIMEOUT_SECONDS):
+    for _ in poll(_DOCUMENT_SYNC_TIMEOUT_SECONDS, interval_seconds=1):
         if verify_domain(data, domain).version >= newest:
             return
-        time.sleep(1)
     raise OperatorError(
         f"{data / DOMAIN_DIRECTORY} is out of date: it does not contain domain version {newest} yet",
         "check that the coordinator is running, and that this host's 'link' service connects it to the other hosts",

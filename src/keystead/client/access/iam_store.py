@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import accumulate
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote
@@ -32,6 +33,7 @@ from keystead.host.arguments import parse_time
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
 from keystead.host.terminal import ExitStatus, print_message
+from keystead.host.waiting import poll
 from keystead.identifiers import root_arn
 from keystead.output.coverage import Unread
 from keystead.output.progress import show_progress_on_terminal
@@ -39,7 +41,6 @@ from keystead.output.progress import show_progress_on_terminal
 _KINDS: Final = ("user", "role")
 _CREATE_ACCESS_KEY: Final = IamStep("CreateAccessKey")
 _CONFIRMATION_SECONDS: Final = 5.0
-_CONFIRMATION_POLL_SECONDS: Final = 0.5
 _TRANSIENT_CODES: Final = ("InternalFailure", "ServiceFailure", "ServiceUnavailable", "Throttling")
 _PERMISSION_ADVICE: Final = "get the permissions in docs/how-to/manage-access-remotely.md"
 _ADVICE_BY_CODE: Final = {
@@ -193,10 +194,11 @@ class IamStore:
             response = self._iam.request(f"Get{identity.kind.title()}", **_name_principal(identity), **age)
             return set(response[UNCONFIRMED_MEMBER])
 
-        lacking = ask()
-        while lacking and time.monotonic() - stored_at < _CONFIRMATION_SECONDS:
-            time.sleep(_CONFIRMATION_POLL_SECONDS)
-            lacking &= ask()  # a service that has confirmed may lack a later change by now
+        answers = (ask() for _ in poll(_CONFIRMATION_SECONDS, interval_seconds=0.5))
+        # Only what every answer lacks counts, because a service that has confirmed may lack a later change by now.
+        for lacking in accumulate(answers, set.intersection):
+            if not lacking:
+                break
         return lacking
 
     def _send_steps(self, identity: Identity, steps: Sequence[IamStep]) -> dict[str, Any]:

@@ -2,7 +2,6 @@
 
 import fcntl
 import re
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from keystead.errors import NotFoundError, OperatorError, UsageError
 from keystead.host import volumes
 from keystead.host.open_directories import open_directory
 from keystead.host.output_file import require_unused_path
+from keystead.host.waiting import poll
 from keystead.output.result import Dialog
 
 _REMOTE_NAME_PATTERN: Final = re.compile(r"[^/]*:")
@@ -59,12 +59,11 @@ def wait_for_turn(directory: Path, dialog: Dialog) -> Iterator[None]:
     The wait has a limit, so that a command that hangs does not end all later copies.
     """
     with open_directory(directory) as descriptor:
-        for waited in range(_MAX_WAIT_SECONDS):
+        for waited in poll(_MAX_WAIT_SECONDS, interval_seconds=1):
             if not _is_locked_by_another(descriptor):
                 break
             if not waited:
                 dialog.report_progress(f"waiting for another command that writes to {directory}")
-            time.sleep(1)
         yield
 
 

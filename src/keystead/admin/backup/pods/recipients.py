@@ -2,7 +2,6 @@
 
 import dataclasses
 import os
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -29,6 +28,7 @@ from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import pods
 from keystead.host.exit_status import ExitStatus
+from keystead.host.waiting import poll
 from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives import age
 
@@ -246,12 +246,11 @@ def _exchange_pin(cluster: Cluster, pod: str, pin: keys.Pin | None = None) -> ke
 
 def wait_for_writer(data: Path, request: WaitRequest) -> str:
     """Answer a ``WaitRequest`` in the coordinator's pod."""
-    for _ in range(_SECRET_TIMEOUT_SECONDS):
+    for _ in poll(_SECRET_TIMEOUT_SECONDS, interval_seconds=1):
         policy = read_policy(data)
         has_keys = policy is not None and policy.keys_digest.startswith(request.digest)
         if has_keys and not (request.is_finished and _is_writer_changing_keys()):
             return ""
-        time.sleep(1)
     return _read_writers_report().problem or "the writer still has the old Secret"
 
 

@@ -38,6 +38,7 @@ from keystead.host.advice import format_remote_command
 from keystead.host.data_directory import INSTALLATION_FILE, locate_repository
 from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostClock
+from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines.engine import open_database_context
@@ -45,7 +46,6 @@ from keystead.persistence.stores.drill_log import update_drill_log
 from keystead.primitives import age
 
 UPLOAD_TIMEOUT_SECONDS: Final = 60.0
-_POLL_INTERVAL_SECONDS: Final = 0.2
 _READ_DELAY_SECONDS: Final = 0.5
 _COPY_DELAY_SECONDS: Final = 3.0
 """Under systemd, the coordinator reads a copy of the identity store that is renewed every two seconds."""
@@ -250,12 +250,12 @@ def wait_for_upload(data: Path, since: float) -> None:
     settings = _read_settings(data)
     # A round reads the changes a little before the time that it reports.
     margin = _COPY_DELAY_SECONDS if settings is not None and settings.register_copies else _READ_DELAY_SECONDS
-    while (waited := time.monotonic() - since) < UPLOAD_TIMEOUT_SECONDS:
+    for _ in poll(since + UPLOAD_TIMEOUT_SECONDS - time.monotonic()):
+        waited = time.monotonic() - since
         with chdir(data):  # the absolute path may be too long for a socket
             report = asyncio.run(read_continuous_backup_status())
         if report is None or report.failing or report.lag_seconds < waited - margin:
             return
-        time.sleep(_POLL_INTERVAL_SECONDS)
 
 
 def record_drill(data: Path, fingerprint: str, drill: Drill | None) -> Result:

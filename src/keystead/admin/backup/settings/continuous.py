@@ -1,6 +1,5 @@
 """Starts and stops the continuous backup, and parses the options for its target."""
 
-import time
 from collections.abc import Collection
 from pathlib import Path
 from typing import Final
@@ -43,11 +42,11 @@ from keystead.host.data_directory import (
 )
 from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostClock
+from keystead.host.waiting import poll
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines.engine import is_postgresql_url
 
 FIRST_SEGMENT_TIMEOUT_SECONDS: Final = 30.0
-_POLL_INTERVAL_SECONDS: Final = 0.2
 
 
 class S3SettingsFile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -296,10 +295,8 @@ def require_target_directory(target: Path, data: Path, *, has_units: bool = Fals
 
 
 def _wait_for_first_segment(data: Path, settings: BackupSettings) -> bool:
-    deadline = time.monotonic() + FIRST_SEGMENT_TIMEOUT_SECONDS
-    while time.monotonic() < deadline:
+    for _ in poll(FIRST_SEGMENT_TIMEOUT_SECONDS):
         progress = read_state_file(data, state_files.PROGRESS_FILE, BackupProgress)
         if progress is not None and progress.settings_written == settings.written:
             return True
-        time.sleep(_POLL_INTERVAL_SECONDS)
     return False

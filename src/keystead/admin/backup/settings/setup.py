@@ -56,6 +56,7 @@ from keystead.host.data_directory import (
 )
 from keystead.host.exit_status import ExitStatus
 from keystead.host.service_user import act_as_owner
+from keystead.host.waiting import poll
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives import age
@@ -63,7 +64,6 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import is_listening, parse_socket_path
 
 BACKUP_TIMEOUT_SECONDS: Final = 3600.0
-_POLL_INTERVAL_SECONDS: Final = 0.2
 MAX_SILENCE_SECONDS: Final = 60.0
 _CHECK_INTERVAL_SECONDS: Final = 10.0
 _RegionAction: TypeAlias = Callable[[Path, ResultBuilder], BackupEntry | None]
@@ -497,7 +497,7 @@ def order_backup(data: Path, policy: BackupPolicy, dialog: Dialog) -> BackupEntr
     order = SystemRandomness().generate_bytes(16).hex()
     continuous_files.write_policy(data, replace(policy, order=order))
     started = checked = answered = time.monotonic()
-    while time.monotonic() - started < BACKUP_TIMEOUT_SECONDS:
+    for _ in poll(BACKUP_TIMEOUT_SECONDS):
         # A later order, from another command, begins later too, so its backup is as good.
         order = require_policy(data).order
         catalog = continuous_files.read_catalog(data)
@@ -512,7 +512,6 @@ def order_backup(data: Path, policy: BackupPolicy, dialog: Dialog) -> BackupEntr
                 raise _build_backup_error(data, reason)
             answered = _require_answering_coordinator(data, answered)
             dialog.report_progress(f"still taking the backup, after {checked - started:.0f} s")
-        time.sleep(_POLL_INTERVAL_SECONDS)
     raise _build_backup_error(data, Failure("it is not finished after an hour"))
 
 

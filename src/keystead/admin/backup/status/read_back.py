@@ -1,7 +1,5 @@
 """Has the coordinator read the newest backup back. Unlike a command, it always has access to the target."""
 
-import asyncio
-import time
 from pathlib import Path
 from typing import Final
 
@@ -11,10 +9,10 @@ from keystead.backup.state.state_files import READ_BACK_REQUEST_FILE
 from keystead.errors import OperatorError
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import HostClock
+from keystead.host.waiting import poll_async
 from keystead.primitives.randomness import SystemRandomness
 
 TIMEOUT_SECONDS: Final = 20
-_POLL_INTERVAL_SECONDS: Final = 0.05
 _BYTES_PER_MINUTE: Final = 10_000_000
 """Monitoring may run the check every minute, and a bucket's provider may charge for each download."""
 _MAX_READING_MINUTES: Final = 120
@@ -51,9 +49,7 @@ async def _read_again(data: Path, backup_bytes: int) -> bool:
     if earlier is not None and is_reading_recent(HostClock().now() - earlier.time, backup_bytes):
         return True
     request_read_back(data)
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while (data / COORDINATOR_SERVICE / READ_BACK_REQUEST_FILE).exists():
-        if time.monotonic() > deadline:
-            return False
-        await asyncio.sleep(_POLL_INTERVAL_SECONDS)
-    return continuous_files.read_target_report(data) != earlier
+    async for _ in poll_async(TIMEOUT_SECONDS, interval_seconds=0.05):
+        if not (data / COORDINATOR_SERVICE / READ_BACK_REQUEST_FILE).exists():
+            return continuous_files.read_target_report(data) != earlier
+    return False
