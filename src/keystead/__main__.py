@@ -33,7 +33,7 @@ def _run_on_linux() -> int:
             service in tuple(ServiceName) and len(supervisor) <= 1
         ):
             gc.disable()  # until the service is running: importing modules creates no garbage
-            from keystead.bootstrap.runtime.process import run_service  # noqa: PLC0415
+            from keystead.bootstrap.runtime.launch import run_service  # noqa: PLC0415
 
             return run_service(service, Path(config), *map(int, supervisor))
         case ["supervise", plan, watchdog, *restart_flag]:

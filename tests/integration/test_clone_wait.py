@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 SERVE_ON_OTHER_MACHINE = """
 import pathlib, sys
 from keystead.backup.state import origin
-from keystead.bootstrap.runtime.process import run_service
+from keystead.bootstrap.runtime.launch import run_service
 origin.MACHINE_ID_FILE = pathlib.Path("machine-id")
 sys.exit(run_service("coordinator", pathlib.Path("coordinator.toml")))
 """

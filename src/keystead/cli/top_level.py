@@ -248,7 +248,7 @@ def serve(
     config: Annotated[Path, typer.Option(help="The service's configuration file (TOML).")],
 ) -> None:
     """Run one service in the foreground, as a service manager such as systemd does."""
-    from keystead.bootstrap.runtime.process import run_service
+    from keystead.bootstrap.runtime.launch import run_service
 
     raise typer.Exit(run_service(role, config))
 

@@ -1,4 +1,4 @@
-"""Runs one service in this process, with the event loop, log, fault injection and limits common to all services."""
+"""The event loop, log, fault injection and limits that are common to the processes of all services."""
 
 import asyncio
 import ctypes
@@ -9,9 +9,7 @@ import resource
 import signal
 import sys
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
-from importlib import import_module
-from pathlib import Path
+from contextlib import AbstractAsyncContextManager, suppress
 from struct import Struct
 from types import MappingProxyType
 from typing import Final, Literal, TypeVar
@@ -19,18 +17,13 @@ from typing import Final, Literal, TypeVar
 import msgspec
 import uvloop
 
-from keystead.bootstrap import ServiceName
-from keystead.bootstrap.runtime.run_tracking import track_run
 from keystead.core import failpoints, log_throttle, ports
 from keystead.core.failing_work import FAILING_WORK
 from keystead.core.printable import escape_unprintable_json
 from keystead.errors import OperatorError
-from keystead.host.clock import HostClock
 from keystead.host.memory import choose_cache_budget, read_available_bytes
-from keystead.host.os_errors import convert_os_error
-from keystead.host.terminal import print_message, report_startup_error
+from keystead.host.terminal import print_message
 from keystead.primitives.cache import PROCESS_BUDGET
-from keystead.transport.memory_budget import EVICTION_LOG
 
 T = TypeVar("T")
 _GC_GENERATION_0_THRESHOLD: Final = 20_000
@@ -212,46 +205,6 @@ def request_long_scheduler_slices() -> bool:
     )
     result: int = ctypes.CDLL(None).syscall(number, 0, attributes, 0)
     return not result
-
-
-def run_service(service: str, config: Path, supervisor: int | None = None) -> int:
-    """Run a service until a signal stops it, and return the exit status.
-
-    An error is printed to standard error as one line, and also sent to the ``supervisor`` file descriptor, if given.
-    """
-    with track_run(config) if supervisor is None else nullcontext():  # a supervisor keeps the run record itself
-        return _run_entry_point(service, config, supervisor)
-
-
-def _run_entry_point(service: str, config: Path, supervisor: int | None) -> int:
-    try:
-        arm_failpoints(os.environ)
-        request_long_scheduler_slices()
-        raise_file_descriptor_limit()
-        PROCESS_BUDGET.limit_bytes = choose_cache_budget(runs_alone=supervisor is None)
-        EVICTION_LOG.write = ServiceLog(service, HostClock()).create_throttled_logger("connection_evicted", "warning")
-        if not _wait_while_clone(service, config):
-            return 0
-        entry_point = import_module(f"keystead.bootstrap.{ServiceName(service).entry_point}")
-        # The collection before the event loop starts would otherwise scan all loaded modules.
-        gc.freeze()
-        return int(entry_point.serve(config))
-    except OperatorError as error:
-        problem = error
-    except (FileNotFoundError, IsADirectoryError, NotADirectoryError, PermissionError) as error:
-        problem = convert_os_error(error)
-    print_message(str(problem))
-    if supervisor is not None:
-        report_startup_error(supervisor, problem)
-    return 1
-
-
-def _wait_while_clone(service: str, config: Path) -> bool:
-    if service in {ServiceName.MODULE, ServiceName.DEVICE}:  # they never wait, and load as little code as they can
-        return True
-    from keystead.bootstrap.runtime.clone_wait import wait_while_clone  # noqa: PLC0415 - see above
-
-    return wait_while_clone(service, config)
 
 
 def apply_cache_setting(cache_mib: int | None, workers: int = 1) -> None:

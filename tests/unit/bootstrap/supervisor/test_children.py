@@ -16,7 +16,7 @@ from typing import Any
 import psutil
 import pytest
 
-from keystead.bootstrap.runtime import process
+from keystead.bootstrap.runtime import launch
 from keystead.bootstrap.supervisor import children, watchdog
 from keystead.bootstrap.supervisor.children import INITIAL_RESTART_DELAY_SECONDS, Supervisor
 from keystead.bootstrap.supervisor.watchdog import Watchdog
@@ -225,9 +225,9 @@ def test_a_service_reports_an_unusable_file_to_its_supervisor(
     def serve(_config: Path) -> int:
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), "module-1/module.sealed")
 
-    monkeypatch.setattr(process, "import_module", lambda _name: SimpleNamespace(serve=serve))
+    monkeypatch.setattr(launch, "import_module", lambda _name: SimpleNamespace(serve=serve))
     read_end, write_end = os.pipe()
-    assert process.run_service("module", Path("module.toml"), write_end) == 1
+    assert launch.run_service("module", Path("module.toml"), write_end) == 1
     os.close(write_end)
     refusal = read_startup_error(read_end)
     os.close(read_end)

@@ -27,6 +27,7 @@ LIST_SECURITY_MODULE_IMPORTS = """
 import sys
 at_startup = set(sys.modules)
 import keystead.__main__
+import keystead.bootstrap.runtime.launch
 import keystead.bootstrap.security_module
 import keystead.services.security_module.attestation  # loaded only if roots of trust are configured
 for name in sys.modules.keys() - at_startup:
