@@ -7,6 +7,7 @@ import time
 import xml.etree.ElementTree as ET
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -25,7 +26,8 @@ from keystead.backup.state.clones import MACHINES_FILE
 from keystead.backup.state.origin import identify_origin
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.released_requests import read_element, replay
-from tests.acceptance.service import Service, run_keystead_command, send_raw_request
+from tests.acceptance.service import Service, run_keystead_command, running_keystead, send_raw_request
+from tests.postgresql import running_server
 
 FOLDER_PLACEHOLDER = "/RELEASE-FOLDER"
 MACHINE_PLACEHOLDER = "MACHINE-DIGEST"
@@ -96,6 +98,29 @@ class ReleasedInstallation:
     def make_caller(self, service: Service, region: str, name: str = "root") -> OperationCaller:
         """Return a function that sends requests with credentials of the released installation."""
         return partial(call_operation, service.endpoint, self.then["credentials"][name], region)
+
+
+@contextmanager
+def run_service(
+    released: ReleasedInstallation, data: Path | None = None, environment: Mapping[str, str] | None = None
+) -> Iterator[Service]:
+    """Run a service on the installation's data, or on that which was made of it."""
+    options = released.then["options"]
+    free_port = ("--storage-port", "0") if "--storage" in options else ()  # tests run side by side
+    with running_keystead(data or released.data, *options, *free_port, environment=environment) as service:
+        yield service
+
+
+@contextmanager
+def run_database(released: ReleasedInstallation) -> Iterator[None]:
+    """Run PostgreSQL with the installation's dump."""
+    with running_server() as server:
+        database = server.create_database()
+        server.load(database, released.folder / "dump.sql")
+        installation = released.data / "installation.toml"
+        text = installation.read_text().replace("/keystead?host=FOLDER", f"/{database}?host={server.directory}")
+        installation.write_text(text)
+        yield
 
 
 def encrypt_opened_backup(folder: Path, backup: Recorded) -> None:

@@ -8,8 +8,8 @@ import sqlite3
 import ssl
 import time
 import tomllib
-from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from collections.abc import Mapping
+from contextlib import closing
 from functools import partial
 from hashlib import sha256
 from pathlib import Path
@@ -35,6 +35,8 @@ from tests.acceptance.released import (
     assert_responses_are_unchanged,
     call_or_get_error,
     find_differences,
+    run_database,
+    run_service,
     run_successfully,
 )
 from tests.acceptance.released_requests import Caller
@@ -49,7 +51,6 @@ from tests.acceptance.service import (
 )
 from tests.acceptance.shifted_clock import shift_clock
 from tests.backup_files import write_copy
-from tests.postgresql import running_server
 from tests.release_files import find_last_release_file
 from tests.simulators.soft_hsm import LIBRARY, require_soft_hsm
 
@@ -87,17 +88,6 @@ def parametrize_archives(*archives: Path, soak: tuple[str, ...] = ()) -> pytest.
             marks.append(pytest.mark.essential)
         cases.append(pytest.param(archive, id=name, marks=marks))
     return pytest.mark.parametrize("released", cases, indirect=True)
-
-
-@contextmanager
-def run_service(
-    released: ReleasedInstallation, data: Path | None = None, environment: Mapping[str, str] | None = None
-) -> Iterator[Service]:
-    """Run a service on the installation's data, or on that which was made of it."""
-    options = released.then["options"]
-    free_port = ("--storage-port", "0") if "--storage" in options else ()  # tests run side by side
-    with running_keystead(data or released.data, *options, *free_port, environment=environment) as service:
-        yield service
 
 
 def describe_structure(answer: Any) -> Any:
@@ -623,15 +613,3 @@ def test_a_released_database_is_used(released: ReleasedInstallation) -> None:
 def test_lost_changes_of_a_released_database_are_recovered(released: ReleasedInstallation) -> None:
     with run_database(released):
         assert_lost_changes_are_recovered(released)
-
-
-@contextmanager
-def run_database(released: ReleasedInstallation) -> Iterator[None]:
-    """Run PostgreSQL with the installation's dump."""
-    with running_server() as server:
-        database = server.create_database()
-        server.load(database, released.folder / "dump.sql")
-        installation = released.data / "installation.toml"
-        text = installation.read_text().replace("/keystead?host=FOLDER", f"/{database}?host={server.directory}")
-        installation.write_text(text)
-        yield
