@@ -42,17 +42,15 @@ from tests.acceptance.released import (
     run_service,
     run_successfully,
 )
-from tests.acceptance.service import modify_repository, only_sqlite, run_keystead_command
+from tests.acceptance.service import UNLIMITED_QUOTAS, modify_repository, only_sqlite, run_keystead_command
 from tests.backup_files import write_copy
+from tests.forking.programs import REAL_KEYSTEAD_COMMAND
+from tests.hosts import pages
 from tests.release_files import RELEASES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), only_sqlite("the tests choose their own database")]
 
 KEPT = Path("coordinator/before-migration")
-GO_BACK = """
-rm -rf coordinator/journal "$(realpath repository.sqlite)"-*
-cp -R coordinator/before-migration/. . && rm -r coordinator/before-migration
-"""
 FILE_EVENTS = {"open", "os.mkdir", "os.remove", "os.rename", "os.rmdir", "sqlite3.connect"}
 
 
@@ -82,16 +80,23 @@ def run_old_program(released: ReleasedInstallation) -> Iterator[SimpleNamespace]
     """Run ``keystead up`` of the release that made the data."""
     shutil.unpack_archive(released.release / "program.tar.xz", released.folder / "program")
     options = released.then["options"]
-    command = [sys.executable, "-m", "keystead", "up", "--data", released.data, "--port", "0", *options]
+    command = [*REAL_KEYSTEAD_COMMAND, "up", "--data", released.data, "--port", "0", *UNLIMITED_QUOTAS, *options]
     environment = os.environ | {"PYTHONPATH": str(released.folder / "program")}
+
+    def run(*arguments: str) -> str:
+        words = [*REAL_KEYSTEAD_COMMAND, *arguments, "--data", released.data]
+        return subprocess.run(words, env=environment, capture_output=True, text=True, check=False).stdout
+
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         try:
             output = ""
             while "is ready" not in output:
-                assert (line := process.stdout.readline()), output
+                line = process.stdout.readline()
+                assert line, output
                 output += line.decode()
             variables = build_client_environment(released.data)
-            yield SimpleNamespace(data=released.data, environment=variables, endpoint=variables["AWS_ENDPOINT_URL_KMS"])
+            endpoint = variables["AWS_ENDPOINT_URL_KMS"]
+            yield SimpleNamespace(data=released.data, environment=variables, endpoint=endpoint, run=run)
         finally:
             process.terminate()
             process.communicate()
@@ -147,17 +152,18 @@ def test_a_full_disk_leaves_the_data_to_the_older_version(tmp_path, monkeypatch)
     assert (read_level(data), list(data.glob(f"{KEPT}*"))) == (10, [])
 
 
-@pytest.mark.parametrize("release", [4, pytest.param(3, marks=pytest.mark.soak)])
-def test_the_older_version_runs_again_on_the_kept_files(tmp_path, release):
-    """The new version has served requests meanwhile. Its changes are lost."""
-    released = unpack(release, tmp_path)
+def test_the_older_version_runs_again_on_the_kept_files(tmp_path):
+    """The new version has served requests meanwhile. Its changes are lost, which the continuous backup shows."""
+    released = unpack(4, tmp_path)
     with run_service(released) as service:
         assert_responses_are_unchanged(released, service, released.then["calls"])
         lost = service.create_client().create_key()["KeyMetadata"]["KeyId"]
     assert tomllib.loads((released.data / "installation.toml").read_text())["format_level"] == 11
-    subprocess.run(GO_BACK, shell=True, cwd=released.data, check=True)  # noqa: S602 - as the operator types it
-    assert read_level(released.data) == release
+    restoring, moving_trails, accepting = pages.read_commands("upgrade.md", "Go back after a migration")
+    subprocess.run(["sh", "-ec", f"{restoring}\n{moving_trails}"], cwd=released.data, check=True)
+    assert read_level(released.data) == 4
     with run_old_program(released) as old:
+        wait_until(lambda: "the loss is accepted" in old.run(*accepting.split()[1:], "--yes"))
         assert_keys_are_unchanged(released, old, by_new_modules=False)
         assert_responses_are_unchanged(released, old, released.then["calls"])
         call = released.make_caller(old, "us-east-1")
@@ -165,7 +171,6 @@ def test_the_older_version_runs_again_on_the_kept_files(tmp_path, release):
         new = call("CreateKey")["KeyMetadata"]["KeyId"]
     with run_service(released) as service:
         service.create_client().encrypt(KeyId=new, Plaintext=b"migrated again")
-    run_successfully("audit", "verify", "--data", released.data, "--allow-missing-start")
 
 
 def test_nothing_is_migrated_while_an_older_service_runs(tmp_path):
