@@ -108,7 +108,8 @@ def _build_row(parameter: Parameter) -> _Row:
     minimum = getattr(parameter.type, "min", None)
     maximum = getattr(parameter.type, "max", None)
     if minimum is not None:
-        meaning.append(f"At least {minimum}." if maximum is None else f"From {minimum} to {maximum}.")
+        limits = f"Only {minimum}." if minimum == maximum else f"From {minimum} to {maximum}."
+        meaning.append(f"At least {minimum}." if maximum is None else limits)
     if parameter.envvar:
         meaning.append(f"Environment variable: `{parameter.envvar}`.")
     return _Row(f"`{_format_syntax(parameter)}`", " ".join(meaning).strip(), _format_default(parameter))

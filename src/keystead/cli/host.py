@@ -59,7 +59,7 @@ StrictOption = Annotated[
     bool, typer.Option(help="Whether modules refuse to start on a host that cannot protect their memory.")
 ]
 BoundedHistoryOption = Annotated[
-    bool,
+    bool | None,
     typer.Option(
         "--bounded-history",
         help="Require a domain that prunes the tokens of old rotations. Every new installation has one.",
@@ -364,7 +364,7 @@ def up(  # noqa: PLR0913, options of a command
     port: Annotated[
         int, typer.Option(min=0, max=65535, help="The port to listen on; 0 picks a free port.")
     ] = DEFAULT_PORT,
-    bounded_history: BoundedHistoryOption = False,  # noqa: ARG001 - read from the given options
+    bounded_history: BoundedHistoryOption = None,  # noqa: ARG001 - read from the given options
     dev: Annotated[
         bool,
         typer.Option(
@@ -556,7 +556,7 @@ def init(  # noqa: PLR0913, options of a command
             help="After a restore: take over the HSMs, backup target, audit archive and object store without asking.",
         ),
     ] = False,
-    bounded_history: BoundedHistoryOption = False,  # noqa: ARG001 - read from the given options
+    bounded_history: BoundedHistoryOption = None,  # noqa: ARG001 - read from the given options
     quorum: Annotated[
         int | None,
         typer.Option(

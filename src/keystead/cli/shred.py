@@ -109,7 +109,7 @@ def verify(  # noqa: PLR0913, options of a command
             metavar="NUMBER",
             min=2,
             max=2,
-            help="Format of the statement. Only 2 is written. Statements of format 1 still verify.",
+            help="Format of the statement. Statements of format 1 still verify.",
             show_default="2",
         ),
     ] = None,

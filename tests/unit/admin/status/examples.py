@@ -149,8 +149,10 @@ def judge_services(**changes) -> list[Finding]:
     return judge(services=replace(SOUND.services, **changes))
 
 
-def judge_report(service: str, *samples: Sample, problem: str = "") -> list[Finding]:
-    reports = {service: MonitoringReport(problem, samples)}
+def judge_report(
+    service: str, *samples: Sample, problem: str = "", code: FailureCode = FailureCode.OTHER
+) -> list[Finding]:
+    reports = {service: build_report(problem, [code], samples)}
     return judge_services(processes={**SOUND.services.processes, service: reports})
 
 
@@ -271,8 +273,8 @@ def report_alarming_metrics() -> Iterator[Finding]:
         metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(0),
         Sample(DOWNLOAD_FAILED_METRIC_NAME, ("URL", "REASON"), 1),
     )
-    yield from judge_report("authentication", problem=MISSING_STORE_PROBLEM)
-    yield from judge_report("authentication", problem=OUTDATED_STORE_PROBLEM)
+    yield from judge_report("authentication", problem=MISSING_STORE_PROBLEM, code=FailureCode.USERS_MISSING)
+    yield from judge_report("authentication", problem=OUTDATED_STORE_PROBLEM, code=FailureCode.USERS_OUTDATED)
     forgotten = build_report(FORGOTTEN_USERS_PROBLEM, [FailureCode.USERS_FORGOTTEN])
     yield from judge_report("authentication", *forgotten.samples, problem=forgotten.problem)
     registered = MonitoringReport("", (denied,))

@@ -19,7 +19,7 @@ from keystead.core import metrics
 from keystead.core.backup.ways_back import WayBack, WayKind
 from keystead.core.failures import Failure, FailureCode
 from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM, OUTDATED_STORE_PROBLEM
-from keystead.core.protocols.monitoring import MonitoringReport
+from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.errors import RepositoryUnavailable
 from keystead.host import builtin_database
 from keystead.host.exit_status import ExitStatus
@@ -182,12 +182,15 @@ def test_a_stopped_server_does_not_follow_from_the_loss_of_another_host(monkeypa
 
 
 @pytest.mark.parametrize(
-    ("problem", "words"),
-    [(OUTDATED_STORE_PROBLEM, "this host lacks a change to users"), (MISSING_STORE_PROBLEM, "this host has no users")],
+    ("problem", "code", "words"),
+    [
+        (OUTDATED_STORE_PROBLEM, FailureCode.USERS_OUTDATED, "this host lacks a change to users"),
+        (MISSING_STORE_PROBLEM, FailureCode.USERS_MISSING, "this host has no users"),
+    ],
 )
-def test_missing_users_are_not_blamed_on_the_authentication_service(problem, words):
+def test_missing_users_are_not_blamed_on_the_authentication_service(problem, code, words):
     facts = change_services(
-        {"authentication": MonitoringReport(problem, ())},
+        {"authentication": build_report(problem, [code])},
         components={"authentication": False},
         identity_components={"authentication": False},
     )
@@ -199,13 +202,19 @@ def test_missing_users_are_not_blamed_on_the_authentication_service(problem, wor
 
 
 def test_on_kubernetes_the_pod_that_lacks_users_is_the_cause():
-    def make_pod(role, problem, **components):
+    def make_pod(role, problem, code, **components):
         pod = Pod(f"keystead-{role}-0", role, is_ready=False, containers=(role, "archiver"))
-        return pod, PodFacts(reports={role: MonitoringReport(problem, ())}, components=components)
+        return pod, PodFacts(reports={role: build_report(problem, [code])}, components=components)
 
     pods = [
-        make_pod("cryptography", "not working: authentication", modules=True, authentication=False),
-        make_pod("authentication", OUTDATED_STORE_PROBLEM),
+        make_pod(
+            "cryptography",
+            "not working: authentication",
+            FailureCode.AUTHENTICATION,
+            modules=True,
+            authentication=False,
+        ),
+        make_pod("authentication", OUTDATED_STORE_PROBLEM, FailureCode.USERS_OUTDATED),
     ]
     request = cluster_status.StatusRequest(examples.CLUSTER, {}, pods, {}, check=False, has_first_files=False)
     services = replace(cluster_status._merge_services(request), domain=examples.DOMAIN)  # noqa: SLF001
