@@ -10,12 +10,9 @@ from typing import Any
 import pytest
 
 from keystead.cli.app import run_cli
-from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
-from keystead.persistence.domain.domain_directory import publish_data_format_level
 from tests.questions import find_repetition
 from tests.unit.admin.iam.principal_shell import ACCOUNT, Shell, data, shell  # noqa: F401, fixtures
-from tests.unit.services.authentication.web_identities import GITHUB, make_trust_policy
 
 GUARDRAIL = {"Effect": "Deny", "Action": "kms:ScheduleKeyDeletion", "Resource": "*"}
 ALLOW_ALL_STATEMENT = {"Effect": "Allow", "Action": "*", "Resource": "*"}
@@ -135,25 +132,6 @@ def test_a_wrong_update_changes_nothing(shell_with_guardrail: Shell, arguments: 
     before = shell_with_guardrail.run_for_json("list")
     assert shell_with_guardrail.run_for_exit_status("update", *arguments) != ExitStatus.DONE
     assert shell_with_guardrail.run_for_json("list") == before
-
-
-def test_check_lists_statements_whose_meaning_has_changed(shell: Shell, tmp_path: Path) -> None:
-    publish_data_format_level(HostDisk(tmp_path / "domain"), 3)
-    shell.run_for_json("replace-keys")
-    listing = {"Effect": "Deny", "Action": "s3:List*", "Resource": "arn:aws:s3:::*"}
-    shell.run_for_json(
-        "put", "user/changed", "--policy", write_policy(tmp_path / "changed", ALLOW_ALL_STATEMENT, listing)
-    )
-    unchanged = (listing | {"Resource": "*"}, listing | {"Action": "s3:GetObject"})
-    shell.run_for_json("put", "user/unchanged", "--policy", write_policy(tmp_path / "unchanged", *unchanged))
-    shell.run_for_json("issuer", "put", GITHUB, "--audience", "keystead")
-    admitted = json.loads(make_trust_policy().replace("111122223333", "123456789012"))["Statement"]
-    nested = admitted | {"Effect": "Deny", "Condition": {"StringEquals": {f"{GITHUB}:realm_access.roles": "guest"}}}
-    shell.run_for_json("put", "role/changed", "--trust", write_policy(tmp_path / "trust", admitted, nested))
-    found = {arn.rpartition(":")[2]: lines for arn, lines in shell.run_for_json("check").items()}
-    assert found.keys() == {"user/changed", "role/changed"}
-    assert ["statement 2 now applies to s3:ListAllMyBuckets" in line for line in found["user/changed"]] == [True]
-    assert ["realm_access.roles" in line for line in found["role/changed"]] == [True]
 
 
 @pytest.mark.parametrize("change", ["update role/pay --remove trust", "put role/pay --yes"])

@@ -82,7 +82,7 @@ def test_a_container_without_a_network_asks_over_the_socket(tmp_path: Path, monk
     health = FrontEndHealth(modules=has_modules, authentication=True, repository=True)
     monkeypatch.setattr(facts, "fetch_component_health", AsyncMock(return_value={}))
     monkeypatch.setattr(
-        facts, "query_first_process", AsyncMock(return_value=monitoring.MonitoringReport(health.problem, ()))
+        facts, "query_first_process", AsyncMock(return_value=monitoring.build_report(health.problem, health.failures))
     )
     data = tmp_path / "var" / "lib" / "keystead"
     for directory in (data / "run", tmp_path / "etc" / "keystead"):
