@@ -516,7 +516,7 @@ def test_a_switched_installation_prunes_its_history_and_keeps_its_receipts(tmp_p
         (request,) = tmp_path.rglob("*-change-parameters.request")
         advised_key = host.messages.partition("the first operator's is ")[2].strip()
         host.run(f"operator sign {request} --key {advised_key} --yes")
-        assert "first upgrade partner regions" in " ".join(host.run(f"operator show {request}").split())
+        assert "cannot be undone" in " ".join(host.run(f"operator show {request}").split())
         host.change("change-parameters --bounded-history --salted-branch-ids")
         assert host.operator.state.parameters.retirement_ms == 0
         for number in range(3):

@@ -25,7 +25,7 @@ from keystead.core.operations.use.encryption import DecryptionParameters, identi
 from keystead.core.policy.decision import AccessDenied
 from keystead.core.protocols.aws_json import extension, shapes
 from keystead.core.protocols.aws_json.model import Shape
-from keystead.identifiers import AccountId, Region, is_alias_name
+from keystead.identifiers import AccountId, AliasName, Region, is_alias_name
 
 _ACTIONS_THAT_READ_DATA: Final = ("kms:Decrypt", "kms:ReEncryptFrom", "keystead:ReKeyToOtherKey")
 
@@ -145,7 +145,9 @@ def _build_release_request(
     )
 
 
-def _find_alias_for_successor(context: OperationContext, old: VerifiedKeyRecord, missing: KeyLookup) -> str | None:
+def _find_alias_for_successor(
+    context: OperationContext, old: VerifiedKeyRecord, missing: KeyLookup
+) -> AliasName | None:
     """Return the alias under which ReKey may create a missing key: only in the caller's account, with the old key."""
     name = missing.reference
     accounts = {old.metadata.account, context.account}
@@ -155,7 +157,7 @@ def _find_alias_for_successor(context: OperationContext, old: VerifiedKeyRecord,
 
 
 def _create_successor(
-    create: Operation, check_alias: Operation, context: OperationContext, old: VerifiedKeyRecord, alias: str
+    create: Operation, check_alias: Operation, context: OperationContext, old: VerifiedKeyRecord, alias: AliasName
 ) -> KeyTransaction:
     """Create a key with the old key's policy and tags."""
     old_tags = decode_tags(old.get_attachment(TAGS_ATTACHMENT))

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, replace
 
 from keystead.core.domain_key_rotation.repository import RotationRepository
 from keystead.core.domain_key_rotation.rotation import (
@@ -147,8 +147,7 @@ def add_obstacle_codes(status: coordination.RotationStatus) -> coordination.Rota
     """Return a status that this program has written, with a code for each obstacle."""
     known = {MISSING_BACKUP_REASON: FailureCode.DROP_NEEDS_BACKUP}
     codes = tuple(known.get(obstacle, FailureCode.OTHER).value for obstacle in status.obstacles)
-    fields = (*astuple(status), codes)
-    return coordination.RotationStatusWithCodes(*fields)
+    return coordination.RotationStatusWithCodes(**asdict(status), obstacle_codes=codes)
 
 
 def _apply_rotation_command(rotation: Rotation, order: coordination.RotationCommand) -> Rotation:
