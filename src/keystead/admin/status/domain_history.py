@@ -42,7 +42,7 @@ def find_risks(state: DomainState, size: HistorySize, data: Path) -> Iterator[Fi
     elif not is_bounded:
         what = "the domain's history is not bounded, so each rotation enlarges it permanently"
         yield Finding("history-not-bounded", Severity.WARNING, what, switch)
-    elif is_bounded and len(state.retired_key_ids) >= MANY_RETIRED_KEYS:
+    elif len(state.retired_key_ids) >= MANY_RETIRED_KEYS:
         what = f"{len(state.retired_key_ids)} retired domain keys have not been dropped"
         yield Finding("many-retired-keys", Severity.NOTE, what, drop)
     if is_bounded and not state.parameters.has_salted_branch_ids:
