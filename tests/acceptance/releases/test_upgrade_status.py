@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from keystead.admin.provision.upgrade.cluster_upgrade import FLOOR_ANNOTATION
+from keystead.admin.provision.upgrade.forecast import UpgradeFacts, forecast_restart
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.namespace import Namespace
 from tests.acceptance.probes import wait_until
@@ -79,16 +80,14 @@ def test_the_last_release_is_told_what_a_restart_would_end(tmp_path: Path) -> No
     data, old = tmp_path / "data", install_release(11, tmp_path)
     issuer = ("--url", "https://id.example", "--audience", "keystead", "--subject-claim", "email")
     with run_release(old, data):
-        signing = f"--sign-with={data}/operator/operator_key"
-        for command in (
-            ("module", "add", "--root-slot", "memory", signing),
-            ("principal", "issuer", "put", "id.example", *issuer),
-        ):
-            subprocess.run([*old, *command, "--data", data], check=True, stdin=subprocess.DEVNULL)
+        adding = [*old, "module", "add", "--root-slot", "memory", f"--sign-with={data}/operator/operator_key"]
+        refused = subprocess.run([*adding, "--data", data], input="", capture_output=True, text=True, check=False)
+        subprocess.run([*adding, "--data", data, "--fingerprint", refused.stderr.split()[-1]], check=True)
+        subprocess.run([*old, "principal", "issuer", "put", "id.example", *issuer, "--data", data], check=True)
         status = show_status(data, "--json")
         assert list_codes(status) == ["root-secrets-in-memory", "backup-job-fails", "email-unverified"]
         showing, _, accepting, _ = read_advice(show_status(data))
-        assert "root secret in a file" in run_successfully(*showing[1:])
+        assert "module-3  active  root secret in memory" in run_successfully(*showing[1:])
         run_successfully(*accepting[1:], *issuer)
 
 
@@ -114,3 +113,17 @@ def test_the_chart_may_roll_only_once_the_upgrade_to_the_last_release_is_finishe
             in namespace.run("upgrade", "status", cwd=tmp_path).stdout
         )
         assert f'"{FLOOR_ANNOTATION}": "11"' in workloads.read_text()
+
+
+def test_the_advised_backup_is_taken_by_the_old_program(tmp_path: Path, other_disk: Path) -> None:
+    """The last release stands in for those from 0.5 on, whose programs are not kept."""
+    data, old = tmp_path / "data", install_release(11, tmp_path)
+    program = ("/usr/bin/env", f"KEYSTEAD_DATA={data}", *old)
+    facts = UpgradeFacts(
+        level=9, running_level=9, old_program=program, uses_postgresql=True, has_automatic_backups=True
+    )
+    (step,) = (finding.next_step for finding in forecast_restart(facts) if finding.code == "backup-needed")
+    with run_release(old, data):
+        setup = ("backup", "setup", "--to", other_disk, "--recovery-key", tmp_path / "recovery.key")
+        subprocess.run([*program, *setup], check=True)
+        assert "proved" in subprocess.check_output(shlex.split(step.partition(": ")[2]), text=True)
