@@ -18,8 +18,6 @@ from keystead.errors import FormatError
 from keystead.identifiers import KeyId
 from keystead.primitives.digest import sha256
 
-MIN_FORMAT_LEVEL_FOR_JOURNAL: Final = 4
-"""Below this level, processes of an earlier version may write changes without recording them."""
 MAX_BATCH_BYTES: Final = 1024 * 1024
 """Size limit for an entry, and for other batches. A single larger item forms a batch of its own."""
 RETENTION_MS: Final = 7 * 86_400_000

@@ -293,7 +293,8 @@ class KeySweeper:
             for kind, content in record.attachments.items()
             if kind in {ALIASES_ATTACHMENT, GRANTS_ATTACHMENT}
         }
-        for module in [module for module in self._modules if module is not witness] or [witness]:
+        others: list[ModuleControlConnection] = [module for module in self._modules if module is not witness]
+        for module in others or [witness]:
             try:
                 response = await _call_when_ready(module, messages.EndDue(head, attachments, statement))
                 # A domain's only module goes by its clock, which may have passed the key's own date by now.

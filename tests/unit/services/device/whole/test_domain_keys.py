@@ -414,6 +414,7 @@ def test_a_module_that_joins_gets_customers_keys_with_the_next_rotation(domain: 
     key = front_end.create(**HSM_KEY_PARAMETERS)
     join(domain, DeviceHost("module-3", domain, 9))
     newcomer = FrontEnd(domain, 2)
+    newcomer.announce_written_metadata(front_end.records[key].head)
     body = b'{"KeyId":"%s","Plaintext":"AAAA"}' % key.encode()
     work = pack_requests_into_frame(
         [(newcomer.make_work_item("Encrypt", body, front_end.records[key]), newcomer.voucher.operator_key_token)]

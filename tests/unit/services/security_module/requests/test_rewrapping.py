@@ -108,7 +108,6 @@ def rotation() -> Rotation:
         "CiphertextBlob"
     ]
     front_end.call_successfully("RotateKeyOnDemand", {"KeyId": key}, front_end.records[key])
-    front_end.announce_written_metadata(front_end.records[key].head)
     old = domain.state.newest_key_id
     domain.install(domain.propose(AddDomainKey()))
     return Rotation(
@@ -152,6 +151,7 @@ def test_a_response_has_the_number_of_customers_requests(rotation: Rotation) -> 
         assert isinstance(answer, bytes)
         return decode_rewrap_response(answer).customer_request_count
 
+    rotation.front_end.announce_written_metadata(rotation.record.head)
     assert meanwhile() > 0
     assert meanwhile() == 0
     assert rotation.can_decrypt()
