@@ -39,6 +39,7 @@ def wait_until_solved(
     find_problem: Callable[[], str], timeout_seconds: float, advice: str, interval_seconds: float = 0.5
 ) -> None:
     """Return once there is no problem; raises UnreachableError with the last problem after the timeout."""
+    problem = ""
     for _ in poll(timeout_seconds, interval_seconds):
         if not (problem := find_problem()):
             return

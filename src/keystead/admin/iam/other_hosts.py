@@ -44,6 +44,7 @@ def warn_of_hosts_without_change(data: Path, database_url: str, own: OperatorId,
 
 async def _wait_for_hosts(url: str, state: DomainState, services: set[OperatorId], generation: int) -> set[OperatorId]:
     """Return the authentication services that do not report the generation in time."""
+    lacking = services
     async with open_database_context(url) as database:
         async for _ in poll_async(_WAIT_SECONDS, interval_seconds=0.1):
             reports = await read_store_reports(database, state)

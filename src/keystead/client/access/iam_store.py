@@ -194,6 +194,7 @@ class IamStore:
             response = self._iam.request(f"Get{identity.kind.title()}", **_name_principal(identity), **age)
             return set(response[UNCONFIRMED_MEMBER])
 
+        lacking: set[str] = set()
         answers = (ask() for _ in poll(_CONFIRMATION_SECONDS, interval_seconds=0.5))
         # Only what every answer lacks counts, because a service that has confirmed may lack a later change by now.
         for lacking in accumulate(answers, set.intersection):

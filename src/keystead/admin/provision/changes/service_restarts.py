@@ -108,13 +108,15 @@ def restart_and_wait(service_name: str, *, must_be_ready: bool) -> None:
     unit = systemd_units.format_unit_name(service_name)
     require_safe_restart(service_name)
     systemd_units.run_command("systemctl", "restart", unit)
+    problem = ""
     for _ in poll(RESTART_TIMEOUT_SECONDS):
         health = _read_health(service_name)
         if health.ready if must_be_ready else health.live:
             print_message(f"{unit} runs")
             return
+        problem = health.problem
     raise UnreachableError(
-        f"{unit} is still not ready {RESTART_TIMEOUT_SECONDS:.0f} s after it was started: {health.problem}",
+        f"{unit} is still not ready {RESTART_TIMEOUT_SECONDS:.0f} s after it was started: {problem}",
         f"read journalctl -u {unit}, and repeat the command",
     )
 

@@ -252,7 +252,7 @@ def _wait_for_domain(directory: Path) -> DomainDirectory:
         if (obstacle := _find_obstacle(status, domain, directory)) is None:
             return domain
         error = obstacle
-    raise error
+    raise error  # type: ignore[possibly-undefined]  # there is always a first attempt
 
 
 def _find_obstacle(status: DomainStatus | None, domain: DomainDirectory, data: Path) -> errors.OperatorError | None:

@@ -90,7 +90,7 @@ def _repeat_until_reachable(
             if error.problem != reported and waited < timeout_seconds:
                 reported = error.problem
                 print_message(f"waiting: {reported}")
-    raise last_error
+    raise last_error  # type: ignore[possibly-undefined]  # there is always a first attempt
 
 
 def _require_running_pods(cluster: Cluster, workloads: pod_keys.Workloads) -> None:

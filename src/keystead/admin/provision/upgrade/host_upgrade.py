@@ -307,6 +307,7 @@ def _restart_unit(unit: str, progress: dict[str, set[str]]) -> None:
     before = progress.setdefault(unit, now) | (now & {_KEYS_UNUSABLE_MESSAGE})
     HostDisk(PROGRESS_FILE.parent, public=True).write(PROGRESS_FILE.name, msgspec.json.encode(progress))
     systemd_units.run_command("systemctl", "restart", unit)
+    new: set[str] = set()
     for _ in poll(RESTART_TIMEOUT_SECONDS):
         if not (new := _find_problems(configuration) - before):
             print_message(f"{unit} is ready")
