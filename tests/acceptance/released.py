@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import tarfile
 import time
 import xml.etree.ElementTree as ET
@@ -48,6 +49,10 @@ OAEP = padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None)
 OPERATIONS_NAMING_MODULES = {"DescribeShredding", "DescribeSuspension", "ListKeyMaterials", "DescribePlacement"}
 """Keystead operations whose responses name the security modules, which are replaced in a recovery."""
 CORRECTED_VALUES = [("PermissionsBoundaryPolicy", "Policy")]  # recorded and current; the upgrade guide lists each
+_SENTENCE_PATH_PATTERN = re.compile(r"/(state/[a-z ]+|domain_keys|holders|limits|warnings)/\d+$|/trouble$")
+"""The members of ``--json`` output that are text for people."""
+_FACT_PATTERN = re.compile(r"[\w+/=-]*\d[\w+/=-]*")
+"""Words with a digit: IDs, fingerprints, versions and names of modules."""
 COMPARED_HEADER_PREFIXES = (
     "access-control-",
     "cache-control",
@@ -252,13 +257,16 @@ def describe_key_state(call_api: OperationCaller, key: str, then: Recorded) -> d
 
 
 def find_differences(then: Any, now: Any, path: str = "") -> Iterator[str]:
-    """Yield what is missing or has changed; new members are allowed."""
+    """Yield what is missing or has changed; new members are allowed, and so are other words in a sentence."""
     if isinstance(then, dict) and isinstance(now, dict):
         for name, value in then.items():
             yield from find_differences(value, now.get(name), f"{path}/{name}")
     elif isinstance(then, list) and isinstance(now, list) and len(then) == len(now):
         for number, (before, after) in enumerate(zip(then, now, strict=True)):
             yield from find_differences(before, after, f"{path}/{number}")
+    elif isinstance(then, str) and isinstance(now, str) and _SENTENCE_PATH_PATTERN.search(path):
+        if _FACT_PATTERN.findall(then) != _FACT_PATTERN.findall(now):
+            yield f"{path} had other IDs or numbers: {then!r:.200} and {now!r:.200}"
     elif then != now and (then, now) not in CORRECTED_VALUES:
         yield f"{path} was {then!r:.200} and is {now!r:.200}"
 

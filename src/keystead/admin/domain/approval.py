@@ -22,7 +22,6 @@ from keystead.host.advice import format_remote_command
 from keystead.host.questions import require_matching_fingerprints, require_yes
 from keystead.host.system import HostClock
 from keystead.host.terminal import print_message
-from keystead.output.plain_words import reword
 from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.openssh import read_signer_public_key, verify_sshsig
@@ -93,7 +92,7 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
     def confirm_change(self, domain: DomainDirectory, change: DomainChange, question: str) -> None:
         """Show what a change does, and raise ForbiddenError unless the operator agrees."""
         preview = requests.preview_request(domain, requests.build_request(domain, change, 0))
-        print_message(preview.summary, *map(reword, preview.warnings))
+        print_message(preview.summary, *preview.warnings)
         self.confirm(question)
 
     def list_signers(self) -> list[Callable[[bytes, str], bytes]]:

@@ -17,7 +17,6 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import create_table, format_elapsed, style_text
-from keystead.output.plain_words import explain_terms, reword
 from keystead.output.printing import create_console
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
@@ -86,6 +85,8 @@ class DomainStateReport(msgspec.Struct, frozen=True):
     """The lines of the human-readable output, by section title."""
     warnings: tuple[str, ...]
     """Warnings about failures from which the domain could not recover."""
+    explanations: dict[str, tuple[str, ...]] = {}
+    """What the terms in ``state`` mean, by section title."""
 
 
 class DomainHistoryEntry(msgspec.Struct, frozen=True):
@@ -105,9 +106,9 @@ class DomainHistoryEntry(msgspec.Struct, frozen=True):
 def build_state_report(state: DomainState, token: bytes) -> DomainStateReport:
     """Convert a domain state to a report."""
     warnings = (*change_preview.list_state_warnings(state), *change_preview.list_lockout_warnings(state))
-    return DomainStateReport(
-        state.domain.hex(), state.version, token.hex(), change_preview.describe_state(state), warnings
-    )
+    sections = change_preview.describe_state(state)
+    explanations = {title: change_preview.explain_terms(set(lines), state) for title, lines in sections.items()}
+    return DomainStateReport(state.domain.hex(), state.version, token.hex(), sections, warnings, explanations)
 
 
 def print_state(report: DomainStateReport) -> None:
@@ -117,18 +118,18 @@ def print_state(report: DomainStateReport) -> None:
     for title, lines in report.state.items():
         if lines:
             console.print()
-            console.print(reword(title), style="bold")
+            console.print(change_preview.format_heading(title), style="bold")
             omitted = lines[:-_MAX_PRINTED_DROPPED_KEYS] if title == change_preview.DROPPED_KEYS_TITLE else ()
             if omitted:
                 console.print(f"  {len(omitted)} earlier ones, which --json lists")
             for line in lines[len(omitted) :]:
-                console.print(f"  {reword(line)}")
-            for explanation in explain_terms(lines):
-                console.print(explanation, style="dim")
+                console.print(f"  {line}")
+            for explanation in report.explanations.get(title, ()):
+                console.print(f"  ({explanation})", style="dim")
     if report.warnings:
         console.print()
     for warning in report.warnings:
-        console.print(reword(warning), style="yellow")
+        console.print(warning, style="yellow")
 
 
 def build_domain_history_entries(

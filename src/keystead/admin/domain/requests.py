@@ -12,6 +12,7 @@ from keystead.core.domain.change_preview import (
     ChangePreview,
     StateDiffSection,
     describe_member,
+    format_heading,
     format_request_kind,
     list_risks_of_removal,
     preview_change,
@@ -34,7 +35,6 @@ from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, choose_error_type, print_json, print_message
 from keystead.output.formatting import format_command, format_time, parse_duration
-from keystead.output.plain_words import explain_terms, reword
 from keystead.output.preview import Preview, announce_preview
 from keystead.output.printing import create_console
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -215,7 +215,7 @@ def write_request(
     if options.sign_with:
         _print_changed_restrictions(preview)
         for warning in preview.warnings:
-            print_message(reword(warning))
+            print_message(warning)
         if not options.fingerprints:
             _confirm_fingerprints(preview, yes=options.yes)
         return _sign_and_install(source, domain, encoded, options)
@@ -253,7 +253,7 @@ def _print_changed_restrictions(preview: ChangePreview) -> None:
     for section in preview.sections:
         if section.title in _SECTIONS_WITH_RESTRICTIONS:
             lines = [*(f"- {line}" for line in section.removed), *(f"+ {line}" for line in section.added)]
-            print_message(f"changes of the {section.title}:", *map(reword, lines))
+            print_message(f"changes of the {section.title}:", *lines)
 
 
 def _require_fingerprints(preview: ChangePreview, fingerprints: Sequence[str]) -> None:
@@ -403,15 +403,15 @@ def print_request(report: DomainChangeRequestReport) -> None:
         console.print(f"        and also, under the new rules, {report.signed_by_new_rule}")
     for section in report.sections:
         console.print()
-        console.print(reword(section.title))
+        console.print(format_heading(section.title))
         for mark, lines, style in (("- ", section.removed, "red"), ("+ ", section.added, "green")):
             for line in lines:
-                console.print(f"{mark}{reword(line)}", style=style)
-        for explanation in explain_terms([*section.removed, *section.added]):
-            console.print(explanation, style="dim")
+                console.print(f"{mark}{line}", style=style)
+        for explanation in section.explanations:
+            console.print(f"  ({explanation})", style="dim")
     for warning in report.warnings:
         console.print()
-        console.print(reword(warning), style="yellow")
+        console.print(warning, style="yellow")
     for item in report.compare:
         console.print()
         console.print(format_fingerprint_instruction(item), style="bold")

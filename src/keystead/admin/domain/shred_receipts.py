@@ -32,7 +32,6 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines, print_me
 from keystead.identifiers import KeyId, is_key_id
 from keystead.output.coverage import Unread, report_unfinished
 from keystead.output.formatting import format_command, style_text
-from keystead.output.plain_words import reword
 from keystead.output.printing import create_console
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
@@ -418,7 +417,7 @@ def _print_details(report: ReceiptReport) -> None:
         console.print(f"its key material is, or was, encrypted under the domain key {line}")
     console.print("modules that these domain keys were ever sealed to:")
     for line in report.holders:
-        console.print(f"  {reword(line)}")
+        console.print(f"  {line}")
     if report.outstanding:
         outstanding = ", ".join(report.outstanding)
         console.print(f"these modules may still have the domain keys: {outstanding}", style="yellow")

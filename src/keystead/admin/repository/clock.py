@@ -19,7 +19,6 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
-from keystead.output.plain_words import reword
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import held_keys
 
@@ -51,10 +50,12 @@ class ClockReport(msgspec.Struct, frozen=True):
         """Say why the data may be outdated, and what is held."""
         reasons = []
         if self.gaps:
-            is_loss = all(gap.is_restore for gap in self.gaps)
-            cause = "a loss of changes or a restore" if is_loss else "downtime or a jump of the clock"
             period = f"between {format_time(self.gaps[0].start)} and {format_time(self.gaps[-1].end)}"
-            reasons.append(f"{cause} has skipped time {period}")
+            if all(gap.is_restore for gap in self.gaps):
+                cause = "because of a restore or a loss of changes"
+                reasons.append(f"{cause}, nothing is destroyed yet that became due {period}")
+            else:
+                reasons.append(f"downtime or a jump of the clock has skipped time {period}")
         if self.awaits_backup:
             reasons.append("no key ends or rotates until the leading host is compared with its continuous backup")
         text = f"in {self.region}, {', and '.join(reasons)}"
@@ -118,7 +119,7 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
                 _require_complete_list(report)
                 reports.append(report)
                 found = asyncio.run(endings.read_endings(repository))
-                lines += [reword(report.describe()), *endings.describe_endings(found, HostClock().now())]
+                lines += [report.describe(), *endings.describe_endings(found, HostClock().now())]
         if not any(report.held_count for report in reports):
             status = format_command("status", data=data)
             lines.append(f"no key waits for this confirmation; {status} lists those that are held until a date")

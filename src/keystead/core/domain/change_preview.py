@@ -29,12 +29,14 @@ from keystead.core.domain.state import (
     Operator,
     Permission,
     RootSlotKind,
+    SealingKeyStatus,
     compute_module_fingerprint,
 )
 from keystead.core.domain.succession import apply_change_request
 from keystead.identifiers import ModuleId
 
 DROPPED_KEYS_TITLE: Final = "dropped domain keys"
+_SEALING_KEYS_TITLE: Final = "holders of sealing keys"
 _SHORT_ID_DIGITS: Final = 16
 _PLACEHOLDER_KEY_COMMITMENT: Final = bytes(32)
 _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
@@ -74,6 +76,21 @@ _WARNING_BY_CHANGE_TYPE: Final[dict[type[change_request.DomainChange], str]] = {
         "sign only if the owners of these keys have asked for it"
     ),
 }
+_MEANING_BY_PERMISSION: Final = {
+    Permission.GOVERN: "approve changes to the domain",
+    Permission.CARRY: "deliver approved changes to the modules",
+    Permission.SERVE: "pass clients' requests to the modules",
+    Permission.VOUCH: "tell the modules who has signed a request",
+    Permission.LINK: "connect to other hosts",
+    Permission.IDENTIFY: "pass on AWS STS and AWS IAM requests",
+    Permission.KMIP: "pass on the requests of KMIP clients",
+}
+_MEANING_BY_SEALING_KEY_STATUS: Final = {
+    SealingKeyStatus.HOLDS: "the module uses this sealing key now",
+    SealingKeyStatus.RENEWED: "the module has replaced this sealing key, and destroys it when it installs that change",
+    SealingKeyStatus.OUTSTANDING: "this sealing key may still exist, so receipts that depend on it stay pending",
+    SealingKeyStatus.DESTROYED: "a quorum has recorded that this sealing key is destroyed",
+}
 
 
 class StateDiffSection(msgspec.Struct, frozen=True):
@@ -82,6 +99,8 @@ class StateDiffSection(msgspec.Struct, frozen=True):
     title: str
     removed: tuple[str, ...]
     added: tuple[str, ...]
+    explanations: tuple[str, ...] = ()
+    """What the terms in these lines mean."""
 
 
 class ChangePreview(msgspec.Struct, frozen=True):
@@ -136,7 +155,8 @@ def describe_state_risks(state: DomainState) -> Iterator[StateRisk]:
     if state.is_memory_only:
         danger = "if all modules stop at the same time, every key is lost for good"
         what = f"all members keep their root secret in memory only: {danger}"
-        yield StateRisk("root-secrets-only-in-memory", what, "add a recovery member, or one with another slot")
+        step = "add a recovery member, or a module that keeps its root secret in a file or an HSM"
+        yield StateRisk("root-secrets-only-in-memory", what, step)
     if len(state.members) == 1:
         what = f"{state.members[0].name} is the only member: if it is lost, so is every key"
         yield StateRisk("single-member", what, "add a module or a recovery member")
@@ -196,8 +216,26 @@ def describe_state(state: DomainState) -> dict[str, tuple[str, ...]]:
             for key in state.dropped
         ),
         "removed operators": tuple(map(format_short_id, state.removed_operators)),
-        "holders of sealing keys": tuple(describe_sealing_key_of_module(holder, state) for holder in state.holders),
+        _SEALING_KEYS_TITLE: tuple(describe_sealing_key_of_module(holder, state) for holder in state.holders),
     }
+
+
+def format_heading(title: str) -> str:
+    """Return the heading of a section for people. Its title never changes, because it names a member in JSON."""
+    return "sealing keys, with which modules receive the domain keys" if title == _SEALING_KEYS_TITLE else title
+
+
+def explain_terms(lines: Collection[str], *states: DomainState) -> tuple[str, ...]:
+    """Explain the permissions and the statuses of sealing keys that these lines of ``describe_state`` show."""
+    permissions: set[Permission] = set()
+    statuses: set[SealingKeyStatus] = set()
+    for state in states:
+        permissions.update(*(party.permissions for party in state.operators if describe_operator(party) in lines))
+        statuses.update(key.fate for key in state.holders if describe_sealing_key_of_module(key, state) in lines)
+    return (
+        *(f"{term.name.lower()}: {_MEANING_BY_PERMISSION[term]}" for term in sorted(permissions)),
+        *(f"{term.name.lower()}: {_MEANING_BY_SEALING_KEY_STATUS[term]}" for term in sorted(statuses)),
+    )
 
 
 def describe_member(member: Member) -> str:
@@ -206,7 +244,7 @@ def describe_member(member: Member) -> str:
     role, slot = member.role.name.lower(), member.slot.name.lower()
     if member.hsm_rsa_modulus:
         slot = f"{slot} with domain keys"
-    return f"{member.name}  {role}  slot {slot}  {format_short_id(member.id)}  {fingerprint}"
+    return f"{member.name}  {role}  root secret in {slot}  {format_short_id(member.id)}  {fingerprint}"
 
 
 def describe_operator(operator: Operator) -> str:
@@ -233,7 +271,7 @@ def describe_sealing_key_of_module(holder: Holder, state: DomainState) -> str:
     until = f" to {holder.until - 1}" if holder.until else ""
     versions = f"versions {holder.since}{until}" if until else f"since version {holder.since}"
     return (
-        f"{name}  {format_short_id(holder.sealing)}  slot {holder.slot.name.lower()}  {versions}  "
+        f"{name}  {format_short_id(holder.sealing)}  root secret in {holder.slot.name.lower()}  {versions}  "
         f"{holder.fate.name.lower()}"
     )
 
@@ -262,11 +300,11 @@ def _describe_settings(state: DomainState) -> Iterator[str]:
     if state.parameters.has_bounded_history:
         yield "the history is bounded: the tokens of old rotations are pruned"
     if state.parameters.has_salted_branch_ids:
-        yield "branch IDs are salted: a drop that is repeated after a restore does not revive its receipts"
+        yield "new receipts do not count for a copy that is restored from before their erasure (--salted-branch-ids)"
 
 
 def _describe_rules(state: DomainState) -> Iterator[str]:
-    yield f"constitutional: {format_rule(state.rules.constitutional, state)}"
+    yield f"every change without its own rule (--constitutional): {format_rule(state.rules.constitutional, state)}"
     for routine_rule in state.rules.routine:
         yield f"{format_request_kind(routine_rule.kind)}: {format_rule(routine_rule.rule, state)}"
 
@@ -292,7 +330,7 @@ def _diff_states(before: DomainState, after: DomainState) -> Iterator[StateDiffS
         removed = tuple(line for line in lines if line not in unchanged)
         added = tuple(line for line in new[title] if line not in unchanged)
         if removed or added:
-            yield StateDiffSection(title, removed, added)
+            yield StateDiffSection(title, removed, added, explain_terms({*removed, *added}, before, after))
 
 
 def _summarize_change(before: DomainState, change: change_request.DomainChange) -> str:
@@ -467,7 +505,7 @@ def _warn_of_changed_settings(before: DomainState, change: change_request.Replac
         yield "salted branch IDs cannot be undone"
     elif change.parameters.has_bounded_history and not before.parameters.has_bounded_history:
         yield "a bounded history cannot be undone"
-        yield "without salted branch IDs, a restored domain can then repeat a drop, and match that drop's receipts"
+        yield "without --salted-branch-ids, a receipt can then count for a restored domain in which its key still works"
 
 
 def _warn_of_weaker_rules(before: DomainState, change: change_request.ReplaceQuorumRules) -> Iterator[str]:
@@ -476,7 +514,7 @@ def _warn_of_weaker_rules(before: DomainState, change: change_request.ReplaceQuo
     for kind in (None, *sorted(listed)):
         old, new = (rules.constitutional if kind is None else rules.get_rule(kind) for rules in both)
         if count_min_signers(new) < count_min_signers(old):
-            what = "constitutional changes" if kind is None else format_request_kind(kind)
+            what = "changes without a rule of their own" if kind is None else format_request_kind(kind)
             yield f"weaker quorum for {what}: {count_min_signers(new)} instead of {count_min_signers(old)}"
     yield from list_lockout_warnings(msgspec.structs.replace(before, rules=change.rules))
     yield from _warn_of_waiting_rotations(before, change)

@@ -105,11 +105,11 @@ def test_changed_rules_are_shown_before_and_after(parties: Parties) -> None:
     found = render_change_preview(parties, ReplaceQuorumRules(QuorumRules(make_quorum_rule(1, ADA, BEN))))
     (section,) = found.sections
     assert section.title == "rules"
-    assert section.removed == ("constitutional: 2 of (ada, ben, cy)",)
-    assert section.added == ("constitutional: 1 of (ada, ben)",)
+    assert section.removed == ("every change without its own rule (--constitutional): 2 of (ada, ben, cy)",)
+    assert section.added == ("every change without its own rule (--constitutional): 1 of (ada, ben)",)
     assert found.warnings == (
         "changes who can approve future changes",
-        "weaker quorum for constitutional changes: 1 instead of 2",
+        "weaker quorum for changes without a rule of their own: 1 instead of 2",
     )
 
 
