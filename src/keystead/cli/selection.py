@@ -87,7 +87,7 @@ def check_installation(root: Any, arguments: Sequence[str], selection: Selection
     default = STATE_DIRECTORY if is_for_production else shell_selection.choose_default_directory()
     clone_checks.check_command(command, selection.data or default)
     if not is_among(command, _COMMANDS_FOR_OLD_DATA):
-        old_data.require_migrated(selection.data or default)
+        old_data.require_migrated(command, selection.data or default)
 
 
 def _read_options(root: Any, arguments: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:  # noqa: ANN401

@@ -228,15 +228,20 @@ def test_services_do_not_start_before_the_migration(tmp_path):
 def test_commands_read_old_data_but_do_not_change_it(tmp_path, release):
     """The first release has no file with the level."""
     data = unpack(release, tmp_path).data
-    for command in (
-        ("backup", "--to", str(tmp_path)),
-        ("principal", "put", "user/ada"),
-        ("repository", "confirm-clock"),
-    ):
-        ended = run_keystead_command(*command, "--data", str(data))
+    for command in ("backup now", "principal put user/ada", "repository confirm-clock"):
+        ended = run_keystead_command(*command.split(), "--data", str(data))
         assert (ended.returncode, "is not migrated yet" in ended.stderr) == (ExitStatus.REFUSED, True)
     run_successfully("principal", "list", "--data", data)
     assert read_level(data) == release
+
+
+def test_an_extra_copy_of_old_data_is_migrated_or_refused(tmp_path):
+    """The oldest data lacks the tables in which a copy is recorded."""
+    refused = run_keystead_command("backup", "--to", str(tmp_path), "--data", str(unpack(3, tmp_path / "3").data))
+    assert (refused.returncode, "is not migrated yet" in refused.stderr) == (ExitStatus.REFUSED, True)
+    data = unpack(5, tmp_path / "5").data
+    run_successfully("restore", *write_copy(data, tmp_path), "--data", tmp_path / "restored")
+    assert (read_level(data), (data / "domain/format-level").read_text()) == (5, "5")
 
 
 def test_a_restore_migrates_its_result_and_keeps_nothing(tmp_path):

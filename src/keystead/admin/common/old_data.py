@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from typing import Final
 
 from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.errors import ForbiddenError, OperatorError, RepositoryError
@@ -10,16 +11,20 @@ from keystead.host.system import HostDisk
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines import engine
 
+_FIRST_LEVEL_WITH_CURRENT_TABLES: Final = 5
+"""An extra copy is recorded in these tables, and only the copy is migrated."""
 
-def require_migrated(data: Path) -> None:
-    """Raise ForbiddenError if the directory's database still has to be migrated."""
+
+def require_migrated(command: str, data: Path) -> None:
+    """Raise ForbiddenError if the directory's database has to be migrated before this command can run."""
     try:
         if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) >= MIN_WRITTEN_FORMAT_LEVEL:
             return
         level = asyncio.run(engine.read_format_level(locate_repository(data)))
     except (OperatorError, RepositoryError, OSError):  # the command reports that, or is meant to repair it
         return
-    if level is not None and level < MIN_WRITTEN_FORMAT_LEVEL:
+    needed = _FIRST_LEVEL_WITH_CURRENT_TABLES if command == "backup" else MIN_WRITTEN_FORMAT_LEVEL
+    if level is not None and level < needed:
         raise ForbiddenError(
             f"nothing was done, because {data} has data of an older version of Keystead, which is not migrated yet",
             "use the older program, also for a backup before the upgrade. "

@@ -26,7 +26,7 @@ from keystead.admin.backup.files.destination import (
 from keystead.admin.backup.settings import replaced_keys, setup
 from keystead.admin.backup.status import automatic_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
-from keystead.backup.full import create, recovery_keys
+from keystead.backup.full import create, old_copies, recovery_keys
 from keystead.backup.full.archive import Manifest
 from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.full.scratch import Scratch, create_scratch, get_memory_directory
@@ -155,6 +155,9 @@ def _encrypt_and_test(data: Path, scratch: Scratch, keys: WriterKeys, name: str,
     domain = create.require_installation(data).domain
     root_slots = writer.includes_root_secrets(keys, data)
     taken = create.copy_snapshot(data, domain, *scratch, root_slots=root_slots)
+    if old_copies.migrate_database(scratch.directory):
+        old_copies.record_migration(scratch.directory)
+        dialog.report_progress("warning: the copy is migrated, so the version that wrote the data cannot restore it")
     state = create.verify_domain(scratch.directory, domain)
     manifest = create.build_manifest(scratch.directory, state, taken, root_slots=root_slots)
     test = partial(prove_backup, dialog=dialog)

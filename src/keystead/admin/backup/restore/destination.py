@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.audit.restore_point import record_restore_point
+from keystead.backup.full import old_copies
 from keystead.backup.full.scratch import SCRATCH_PREFIX, Scratch, create_temporary_directory
 from keystead.backup.state import copy_mark
 from keystead.backup.state.restored_version import record_restored_version
-from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
 from keystead.host import restore_marker
 from keystead.host.data_directory import (
@@ -20,14 +20,12 @@ from keystead.host.data_directory import (
     LOST_AND_FOUND_DIRECTORY,
     REGIONS_DIRECTORY,
     SQLITE_FILE,
-    DataDirectory,
 )
 from keystead.host.directory_stamp import hide_from_git, write_stamp
 from keystead.host.safe_paths import write_new_file
 from keystead.host.stop_signals import STOP_SIGNALS
 from keystead.host.syncing import sync_with_parent
-from keystead.host.system import HostClock, HostDisk
-from keystead.persistence.domain.domain_directory import publish_data_format_level, read_data_format_level
+from keystead.host.system import HostClock
 from keystead.persistence.engines import engine
 from keystead.persistence.engines.sqlite import merge_wal
 from keystead.persistence.history.journal import SqlJournal
@@ -55,7 +53,8 @@ def create_data_directory(data: Path) -> Iterator[Path]:
                 record_restored_version(region)
                 copy_mark.mark_as_restored(region)
                 if (region / SQLITE_FILE).exists():  # an adopted database has lost nothing, and keeps its epoch
-                    _migrate(region)
+                    old_copies.migrate_database(region)
+                    old_copies.record_migration(region)  # a replay has migrated only the database
                     _start_journal_epoch(region / SQLITE_FILE)
                 for path in (region / DOMAIN_DIRECTORY).iterdir():
                     path.chmod(_PUBLIC_FILE_MODE)
@@ -107,19 +106,6 @@ def _move_entries(source: Path, data: Path) -> None:
         signal.pthread_sigmask(signal.SIG_SETMASK, previous)
 
 
-def _migrate(region: Path) -> None:
-    """Migrate a backup of an older version; raises OperatorError. No file is kept, because the backup has them all."""
-    repository = str(region / SQLITE_FILE)
-    try:
-        if (asyncio.run(engine.read_format_level(repository)) or 0) < MIN_WRITTEN_FORMAT_LEVEL:
-            asyncio.run(engine.upgrade(repository))
-    except RepositoryUnavailable as error:
-        raise _build_write_error(error) from None
-    disk = HostDisk(region / DOMAIN_DIRECTORY, public=True)
-    publish_data_format_level(disk, max(read_data_format_level(disk), MIN_WRITTEN_FORMAT_LEVEL))
-    DataDirectory(region).record_format_level(MIN_WRITTEN_FORMAT_LEVEL)
-
-
 def _start_journal_epoch(repository: Path) -> None:
     """Start a new epoch (numbered period) in the restored database's change journal; raises OperatorError.
 
@@ -136,8 +122,4 @@ def _start_journal_epoch(repository: Path) -> None:
         asyncio.run(start())
         merge_wal(repository)
     except RepositoryUnavailable as error:
-        raise _build_write_error(error) from None
-
-
-def _build_write_error(error: RepositoryUnavailable) -> OperatorError:
-    return OperatorError(f"cannot write the restored database: {error}", "check the free space")
+        raise OperatorError(f"cannot write the restored database: {error}", "check the free space") from None
