@@ -17,12 +17,13 @@ from keystead.host.retention_clock import CLOCK_HISTORY_FILE, RetentionClock
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.waiting import poll_async
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import held_keys
 
-MAX_POLLS_FOR_CONFIRMATION: Final = 240
+CONFIRMATION_TIMEOUT_SECONDS: Final = 60.0
 """A minute, which covers the start of a coordinator. The result of a longer sweep is there for the next attempt."""
 
 
@@ -82,7 +83,7 @@ def suggest_next_step(report: ClockReport, data: Path) -> str:
 
 
 async def read_clock_report(
-    repository: str, region: str, max_polls: int = endings.MAX_SWEEP_POLLS
+    repository: str, region: str, timeout_seconds: float = endings.SWEEP_TIMEOUT_SECONDS
 ) -> ClockReport | None:
     """Return None if nothing waits for a confirmation; raises RepositoryError.
 
@@ -90,7 +91,7 @@ async def read_clock_report(
     """
     report = None
     async with open_database_context(repository) as database:
-        for _ in range(max_polls):
+        async for _ in poll_async(timeout_seconds):
             record, now = await held_keys.read_clock_record(database), HostClock().now()
             if record is None or not ((gaps := record.history.observe(now).gaps) or record.awaits_backup):
                 return None
@@ -102,7 +103,6 @@ async def read_clock_report(
             report = ClockReport(region, gaps, named, held.count, is_complete, record.awaits_backup, may_revive)
             if is_complete:
                 break
-            await asyncio.sleep(endings.SWEEP_POLL_SECONDS)
     return report
 
 
@@ -115,7 +115,7 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
     try:
         for directory, installation in regions.items():
             repository = locate_repository(directory)
-            if report := asyncio.run(read_clock_report(repository, installation.region, MAX_POLLS_FOR_CONFIRMATION)):
+            if report := asyncio.run(read_clock_report(repository, installation.region, CONFIRMATION_TIMEOUT_SECONDS)):
                 _require_complete_list(report)
                 reports.append(report)
                 found = asyncio.run(endings.read_endings(repository))

@@ -1,19 +1,18 @@
 """Messages about keys that are held or due soon, and about what a loss of changes may have brought back."""
 
-import asyncio
 from pathlib import Path
 from typing import Final, get_args
 
 from keystead.core.keys.endings import MAX_NAMED_KEYS, Ending, EndingKind, Endings
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.system import HostClock
+from keystead.host.waiting import poll_async
 from keystead.output.formatting import format_time
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import held_keys
 
-SWEEP_POLL_SECONDS: Final = 0.25
-MAX_SWEEP_POLLS: Final = 20
+SWEEP_TIMEOUT_SECONDS: Final = 5.0
 
 
 async def read_endings(repository: str) -> Endings:
@@ -25,13 +24,12 @@ async def read_endings(repository: str) -> Endings:
 async def query_endings(database: Database, *, wait_for_first_sweep: bool = False) -> Endings:
     """Return the last sweep's result, after waiting briefly if it is outdated; raises RepositoryError."""
     held = held_keys.HeldKeys()
-    for _ in range(MAX_SWEEP_POLLS):
+    async for _ in poll_async(SWEEP_TIMEOUT_SECONDS):
         if record := await held_keys.read_clock_record(database):
             held = record.held
         may_wait = held.endings.checked or wait_for_first_sweep
         if not may_wait or not await held_keys.are_endings_outdated(database, held, HostClock().now()):
             break
-        await asyncio.sleep(SWEEP_POLL_SECONDS)
     return held.endings
 
 

@@ -23,7 +23,7 @@ def run_on_database(data, action):
 
 @pytest.mark.parametrize("restored", ["", "regions/eu-west-1"])
 def test_no_region_is_confirmed_while_one_has_no_list(tmp_path, monkeypatch, restored):
-    monkeypatch.setattr(clock, "MAX_POLLS_FOR_CONFIRMATION", 1)
+    monkeypatch.setattr(clock, "CONFIRMATION_TIMEOUT_SECONDS", 0)
     regions = [tmp_path, tmp_path / "regions/eu-west-1"]
     for region in regions:
         create_region(region, skipped_days=2)
