@@ -151,7 +151,10 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
     if as_json:
         print_json({"undone": True})
     else:
-        print_lines("the database has the older version's schema again; next: start that version")
+        print_lines(
+            f"the database has the schema of version {FLOOR_VERSION} again; next: start that version",
+            f"earlier versions do not start on this data; to go back to one, see {GUIDE}#go-back-after-a-migration",
+        )
     return ExitStatus.DONE
 
 

@@ -159,6 +159,22 @@ def test_undo_is_allowed_while_the_previous_versions_coordinator_runs(
     assert "stop it first" not in capsys.readouterr().err
 
 
+def test_undo_names_the_only_version_that_starts_afterwards(
+    data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """After a migration, that is not the version from which the operator came."""
+
+    async def undo_upgrade(_: object) -> bool:
+        return True
+
+    monkeypatch.setattr(FakeCoordinator, "newest", MAX_SUPPORTED_FORMAT_LEVEL - 1)
+    monkeypatch.setattr("keystead.persistence.engines.engine.undo_upgrade", undo_upgrade)
+    assert run_upgrade_command(data, "undo") == ExitStatus.DONE
+    printed = capsys.readouterr().out
+    assert "the schema of version 0.11 again" in printed
+    assert "upgrade.md#go-back-after-a-migration" in printed
+
+
 def test_processes_of_the_old_version_are_named(
     data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
