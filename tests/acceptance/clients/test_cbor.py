@@ -1,5 +1,6 @@
 """botocore works with Keystead if AWS's model of KMS names Smithy RPC v2 CBOR as its protocol."""
 
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
 import botocore.session
@@ -10,6 +11,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import load_der_public_key
 
 from keystead.core.protocols.aws_json.tagging import MAX_RESOURCES_PER_PAGE
+from tests.acceptance.probes import wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cbor")]
@@ -86,3 +88,23 @@ def test_keys_are_found_by_tag_and_errors_have_their_types(service):
         tagging.get_tag_keys()
     with pytest.raises(ClientError, match="InvalidSignatureException"):
         create_client(service, secret="wrong").list_keys()
+
+
+@pytest.mark.real_processes("coordinator")
+def test_the_level_is_learned_from_the_database_if_the_file_stays_behind(tmp_path):
+    """In a front end's pod, the file keeps the level of the first installation."""
+    with running_keystead(tmp_path / "data") as service:
+        file, coordinator = service.data / "domain/format-level", service.find_process("coordinator")
+        cbor = create_client(service)
+
+        def is_served():
+            with suppress(ClientError):
+                return cbor.list_keys()["Keys"] == []
+
+        coordinator.suspend()
+        try:
+            file.write_text("11")
+            wait_until(is_served)
+            assert file.read_text() == "11"
+        finally:
+            coordinator.resume()
