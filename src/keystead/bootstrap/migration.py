@@ -40,8 +40,8 @@ _SELECT_PROVED_BACKUPS: Final = "SELECT 1 FROM backups WHERE proof = 'proved' AN
 _SELECT_DROPS: Final = "SELECT number FROM rotations WHERE stage = ?"
 
 
-async def migrate_region(domain: Path, own: Path, repository: str, coordinator: str, modules: Sequence[str]) -> None:
-    """Create or upgrade a region's database, and migrate data of an older version; raises OperatorError.
+async def migrate_region(domain: Path, own: Path, repository: str, coordinator: str, modules: Sequence[str]) -> bool:
+    """Create or upgrade a region's database, and return whether older data was migrated; raises OperatorError.
 
     ``domain`` is the domain directory, and ``own`` the coordinator's. ``coordinator`` and ``modules`` are addresses.
     """
@@ -69,6 +69,7 @@ async def migrate_region(domain: Path, own: Path, repository: str, coordinator: 
         raise OperatorError(
             f"cannot migrate the data in {data.absolute()}: {error.strerror or error}", advise_on_os_error(error)
         ) from None
+    return is_old
 
 
 async def _require_older_services_stopped(repository: str, coordinator: str, modules: Sequence[str]) -> None:

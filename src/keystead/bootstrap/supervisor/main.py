@@ -435,8 +435,15 @@ async def _migrate(served: supervised.RegionSpec) -> None:
     names = (service_names.COORDINATOR_SERVICE, *served.modules)
     coordinator, *modules = (service_names.format_regional_address(served.location, name) for name in names)
     own = directory / service_names.COORDINATOR_SERVICE
-    await migrate_region(directory / DOMAIN_DIRECTORY, own, locate_repository(directory), coordinator, modules)
+    was_old = await migrate_region(
+        directory / DOMAIN_DIRECTORY, own, locate_repository(directory), coordinator, modules
+    )
     DataDirectory(directory).record_format_level(MIN_WRITTEN_FORMAT_LEVEL)
+    if was_old:
+        try_print_message(
+            f"migrated the data of {served.location.region}, on which the older version no longer starts. "
+            "To go back, see docs/how-to/upgrade.md#go-back-after-a-migration"
+        )
 
 
 def format_ready_banner(plan: StartupPlan, credentials: endpoint.RootCredentials | None, seconds: float) -> str:
