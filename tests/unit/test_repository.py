@@ -48,8 +48,8 @@ def list_repository_files(scratch: Path) -> list[Path]:
 
 def test_lock_files_carry_no_address() -> None:
     """A lock file has versions and hashes; where packages come from is the installer's affair."""
-    stems = ["bench", "build", "client", "clients", "console", "containers", "custodian", "dev", "docs", "fuzzing"]
-    stems += ["hsm", "patroni", "peers", "run", "s3", "storage", "test", "traces"]
+    stems = ["bench", "build", "clients", "containers", "custodian", "dev", "docs", "fuzzing"]
+    stems += ["hsm", "patroni", "peers", "run", "storage", "test", "traces"]
     assert [path.stem for path in LOCKS] == stems
     locks = [*LOCKS, ROOT / "tests" / "clients" / "package-lock.json"]
     assert not [path.name for path in locks if "://" in path.read_text() or "index-url" in path.read_text()]

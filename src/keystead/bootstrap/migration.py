@@ -7,14 +7,13 @@ that was interrupted.
 import asyncio
 import shutil
 from collections.abc import Sequence
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from itertools import compress
 from pathlib import Path
 from typing import Final
 
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.domain_key_rotation.rotation import RotationStage
-from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL
 from keystead.core.protocols.module_session import messages
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryBusy, RepositoryError
@@ -53,8 +52,7 @@ async def migrate_region(domain: Path, own: Path, repository: str, coordinator: 
         if is_old:
             await _require_older_services_stopped(repository, coordinator, modules)
             await asyncio.to_thread(_keep_old_files, domain, own, repository)
-        with mark_durable_write(DurableWriteKind.FORMAT_LEVEL) if is_old else nullcontext():
-            await engine.upgrade(repository)
+        await engine.upgrade(repository)
         if is_old or domain_directory.read_data_format_level(disk) < MIN_WRITTEN_FORMAT_LEVEL:
             request_full_backup(data)
             domain_directory.publish_data_format_level(disk, await engine.read_format_level(repository) or 0)
@@ -121,8 +119,7 @@ def _keep_old_files(domain: Path, own: Path, repository: str) -> None:
         shutil.copy(domain.parent / INSTALLATION_FILE, copy)
     for path in copy.rglob("*"):
         sync_with_parent(path)
-    with mark_durable_write(DurableWriteKind.FILE_REPLACEMENT):
-        sync_with_parent(copy.rename(own / MIGRATION_COPY_DIRECTORY))
+    sync_with_parent(copy.rename(own / MIGRATION_COPY_DIRECTORY))
 
 
 def _delete_kept_files(own: Path) -> None:
@@ -130,8 +127,7 @@ def _delete_kept_files(own: Path) -> None:
     if incomplete.exists():
         shutil.rmtree(incomplete)
     if kept.exists():
-        with mark_durable_write(DurableWriteKind.FILE_REMOVAL):
-            sync_with_parent(kept.rename(incomplete))
+        sync_with_parent(kept.rename(incomplete))
         shutil.rmtree(incomplete)
 
 

@@ -32,5 +32,5 @@ def test_a_reencrypted_file_has_the_permissions_of_the_original(original, tmp_pa
 
 def test_a_file_from_another_file_system_has_the_permissions_of_the_original(original, tmp_path):
     with open_directory(tmp_path) as directory:
-        _copy_into_directory(directory, original, "new", overwrite=False)
+        _copy_into_directory(directory, original, "new")
     assert read_permissions(tmp_path / "new") == read_permissions(original)

@@ -132,7 +132,7 @@ def test_operators_are_warned_before_they_bound_a_history_without_salts(switch, 
     domain = BoundedDomain(1, switches=False)
     approved = APPROVED_REQUEST_CODEC.decode(domain.make_approved_request(switch))
     preview = preview_change(domain.state, CODEC.decode(approved.request))
-    assert any("can then repeat a drop" in warning for warning in preview.warnings) is is_warned
+    assert any("can then count for a restored domain" in warning for warning in preview.warnings) is is_warned
 
 
 def test_salts_need_a_bounded_history():
