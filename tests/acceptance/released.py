@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from keystead.backup.state.clones import MACHINES_FILE
 from keystead.backup.state.origin import identify_origin
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from tests.acceptance.production_hosts import retry_until_success
 from tests.acceptance.released_requests import read_element, replay
 from tests.acceptance.service import Service, run_keystead_command, running_keystead, send_raw_request
@@ -334,7 +335,10 @@ def assert_command_output_is_unchanged(released: ReleasedInstallation, service: 
     for entry in released.then["commands"]:
         ended = run_keystead_command(*entry["arguments"], "--data", str(service.data))
         assert ended.returncode in entry["ok"], ended.stderr
-        differences = list(find_differences(entry["told"], json.loads(ended.stdout), entry["what"]))
+        recorded = entry["told"]
+        if entry["what"] == "upgrade status":  # the first start has migrated the data
+            recorded = recorded | {"level": max(recorded["level"], MIN_WRITTEN_FORMAT_LEVEL)}
+        differences = list(find_differences(recorded, json.loads(ended.stdout), entry["what"]))
         assert not differences, differences
 
 
