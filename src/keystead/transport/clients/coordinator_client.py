@@ -1,6 +1,8 @@
 """Client of the coordinator: installs domain tokens, reads the status, and controls the rotation of domain keys."""
 
 import asyncio
+from collections.abc import Awaitable
+from contextlib import suppress
 from typing import Final, Self, TypeVar
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
@@ -9,6 +11,9 @@ from keystead.errors import FormatError, PeerUnavailable, Refusal
 
 RESPONSE_TIMEOUT_SECONDS: Final = 5.0
 """Does not apply to requests that wait for something, such as the end of an installation."""
+MAX_SILENCE_SECONDS: Final = 60.0
+"""Such a request fails if the coordinator does not even report its status for this long."""
+_PROBE_INTERVAL_SECONDS: Final = 5.0
 _CONNECT_RETRY_INTERVAL_SECONDS: Final = 0.02
 
 A = TypeVar("A")
@@ -31,9 +36,9 @@ async def install_domain_token(
     async with _Connection() as connection:
         await connection.connect_with_retry(network, address, timeout_seconds)
         accepted = await connection.request(request, coordination.AcceptedResponse, timeout_seconds)
-        return await connection.request(
-            coordination.WaitForDomainVersionRequest(accepted.version), coordination.InstalledDomainVersion, None
-        )
+        waiting = coordination.WaitForDomainVersionRequest(accepted.version)
+        installing = connection.request(waiting, coordination.InstalledDomainVersion, None)
+        return await _wait_unless_coordinator_hangs(network, address, installing)
 
 
 async def abandon_pending_domain_token(network: Network, address: str, approved: bytes) -> int:
@@ -56,7 +61,10 @@ async def remove_damaged_key_data(network: Network, address: str, approved: byte
     """
     async with _Connection() as connection:
         await connection.connect(network, address)
-        await connection.request(coordination.DiscardDamagedKeysRequest(approved), coordination.AcceptedResponse, None)
+        discarding = connection.request(
+            coordination.DiscardDamagedKeysRequest(approved), coordination.AcceptedResponse, None
+        )
+        await _wait_unless_coordinator_hangs(network, address, discarding)
 
 
 async def undelete_keys(network: Network, address: str, approved: bytes) -> None:
@@ -66,16 +74,31 @@ async def undelete_keys(network: Network, address: str, approved: bytes) -> None
     """
     async with _Connection() as connection:
         await connection.connect(network, address)
-        await connection.request(coordination.UndeleteKeysRequest(approved), coordination.AcceptedResponse, None)
+        undeleting = connection.request(coordination.UndeleteKeysRequest(approved), coordination.AcceptedResponse, None)
+        await _wait_unless_coordinator_hangs(network, address, undeleting)
 
 
-async def fetch_status(network: Network, address: str) -> coordination.DomainStatus:
+async def _wait_unless_coordinator_hangs(network: Network, address: str, response: Awaitable[A]) -> A:
+    """Await a response that may take any time; raises PeerUnavailable if the coordinator stops answering meanwhile."""
+    waiting = asyncio.ensure_future(response)
+    try:
+        while True:
+            await asyncio.wait([waiting], timeout=_PROBE_INTERVAL_SECONDS)
+            if waiting.done():
+                return waiting.result()
+            with suppress(Refusal):  # which is an answer too
+                await fetch_status(network, address, MAX_SILENCE_SECONDS)
+    finally:
+        waiting.cancel()
+
+
+async def fetch_status(
+    network: Network, address: str, timeout_seconds: float = RESPONSE_TIMEOUT_SECONDS
+) -> coordination.DomainStatus:
     """Return the status of the domain; raises PeerUnavailable."""
     async with _Connection() as connection:
         await connection.connect(network, address)
-        return await connection.request(
-            coordination.DomainStatusRequest(), coordination.DomainStatus, RESPONSE_TIMEOUT_SECONDS
-        )
+        return await connection.request(coordination.DomainStatusRequest(), coordination.DomainStatus, timeout_seconds)
 
 
 async def fetch_format_levels(

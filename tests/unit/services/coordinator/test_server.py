@@ -1,6 +1,7 @@
 """Tests for the coordinator's server, and for the client that operators use."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,8 +15,15 @@ from keystead.core.protocols.coordination import (
     WaitForDomainVersionRequest,
 )
 from keystead.errors import PeerUnavailable, Refusal, RepositoryUnavailable
-from keystead.services.coordinator.server import MAX_QUEUED_REQUESTS
-from keystead.transport.clients.coordinator_client import RESPONSE_TIMEOUT_SECONDS, fetch_status, install_domain_token
+from keystead.services.coordinator.server import MAX_QUEUED_REQUESTS, OperatorConnection, RequestHandler
+from keystead.transport.clients.coordinator_client import (
+    MAX_SILENCE_SECONDS,
+    RESPONSE_TIMEOUT_SECONDS,
+    fetch_status,
+    install_domain_token,
+    remove_damaged_key_data,
+    undelete_keys,
+)
 from tests.simulators.coordination import CoordinationWorld, run_coordination_scenario
 from tests.simulators.simulated_host import SimProcess
 
@@ -147,6 +155,32 @@ def test_a_client_accepts_only_a_matching_response(name: str) -> None:
             with pytest.raises(error):
                 await ask(world.network.make_node(world.operator), "coordinator")
         assert world.loop.time() - begun < 2 * RESPONSE_TIMEOUT_SECONDS + 1
+
+    run_coordination_scenario(scenario)
+
+
+@pytest.mark.parametrize("ask", [undelete_keys, remove_damaged_key_data])
+def test_a_request_without_a_time_limit_ends_if_the_coordinator_hangs(ask) -> None:
+    async def scenario(world: CoordinationWorld) -> None:
+        await start_scripted_server(world, None)
+        with pytest.raises(PeerUnavailable, match="does not answer"):
+            async with asyncio.timeout(2 * MAX_SILENCE_SECONDS):
+                await ask(world.network.make_node(world.operator), "coordinator", b"approved")
+
+    run_coordination_scenario(scenario)
+
+
+def test_a_request_without_a_time_limit_waits_for_a_coordinator_that_is_only_busy() -> None:
+    async def undelete_slowly(_approved: bytes) -> int:
+        await asyncio.sleep(10 * MAX_SILENCE_SECONDS)
+        return 1
+
+    async def scenario(world: CoordinationWorld) -> None:
+        await world.start_coordinator()
+        handler = RequestHandler(world.coordinator, (), undeleter=SimpleNamespace(undelete_keys=undelete_slowly))
+        process = SimProcess("busy", world.loop)
+        await process.start(world.network.make_node(process).listen("busy", lambda: OperatorConnection(handler)))
+        await undelete_keys(world.network.make_node(world.operator), "busy", b"approved")
 
     run_coordination_scenario(scenario)
 
