@@ -199,6 +199,8 @@ def _find_problems(facts: HostFacts) -> Iterator[Finding]:
     problems = next_steps.find_problems(
         components, services.domain, facts.data, services.disconnected_hosts, services.slow, reported, restart=restart
     )
+    if services.hosts:
+        problems = map(next_steps.refer_to_host_of_module, problems)
     # Emergency mode has a finding of its own, which replaces that of the missing primary.
     yield from (found for found in problems if not (facts.emergency_mode_until and found.code == "database-no-primary"))
     is_front_end_connected = components.get("repository") and components.get("primary", True)

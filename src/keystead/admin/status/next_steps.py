@@ -4,6 +4,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from keystead.admin.common import systemd_units
 from keystead.admin.common.finding import Finding, Severity
 from keystead.core.domain.installation import TokenInstallationStage
@@ -84,6 +86,14 @@ def find_problems(
         yield Finding("coordinator-unreachable", Severity.PROBLEM, what, step)
     else:
         yield from _find_domain_problems(domain, data, disconnected_hosts, disconnected_services, running, restart)
+
+
+def refer_to_host_of_module(problem: Finding) -> Finding:
+    """Adapt a problem to a domain with several hosts. Only its own host can tell a stopped module from a frozen one."""
+    if problem.code != "module-unreachable":
+        return problem
+    step = f"if it is on another host, run {format_remote_command('status')} there, because its services may hang"
+    return replace(problem, next_step=f"{step}; if it has stopped, {problem.next_step}")
 
 
 def find_active_recovery_members(state: DomainState, media: Collection[str], data: Path) -> Iterator[Finding]:

@@ -223,3 +223,14 @@ def test_a_recovery_member_that_is_still_active_is_marked_as_offline_instead_of_
     steps = {found.code: found.next_step for found in build_report(facts).findings}
     assert "module-unreachable" not in steps
     assert steps["recovery-member-active"].endswith("recover module-3 --offline used --offline spare")
+
+
+@pytest.mark.parametrize("hosts", [[], [HostReport("two", connected=True)]])
+def test_an_unreachable_module_of_a_connected_host_is_examined_there_before_it_is_started(hosts) -> None:
+    """The kernel keeps the link connected while all services of that host are frozen."""
+    assert SOUND.services.domain is not None
+    frozen = ModuleStatus(ModuleId(bytes(16)), "two-module-1", reachable=False)
+    services = replace(SOUND.services, hosts=hosts, domain=replace(SOUND.services.domain, modules=(frozen,)))
+    steps = {found.code: found.next_step for found in build_report(replace(SOUND, services=services)).findings}
+    first_step = "if it is on another host, run keystead status there" if hosts else "start it"
+    assert steps["module-unreachable"].startswith(first_step)
