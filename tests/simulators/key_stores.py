@@ -88,6 +88,10 @@ class SimulatedBackend(KeyStoreBackend):
         self._raise_configured_failure()
         self.reached.add(store.id)
 
+    async def check_health(self, store: KeyStore, region: str, request_id: bytes) -> None:
+        """Raise the configured error, if there is one."""
+        self._raise_configured_failure()
+
     async def disconnect(self, store: KeyStore) -> None:
         """Disconnect."""
         self.reached.discard(store.id)

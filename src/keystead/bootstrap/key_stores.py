@@ -38,6 +38,7 @@ from keystead.primitives.secret import Secret
 from keystead.primitives.tls import create_client_context
 from keystead.services.key_stores import sharing
 from keystead.services.key_stores.administration import KeyStoreManager
+from keystead.services.key_stores.health import watch_key_stores
 from keystead.services.key_stores.ports import KeyStoreBackend
 from keystead.services.key_stores.proxy import XksBackend
 from keystead.services.key_stores.reconciliation import Reconciler
@@ -175,6 +176,9 @@ async def _serve_key_stores(
     def log_unfinished_destruction(key: str, reason: str) -> None:
         log.log_throttled("error", "end_of_key_unfinished", key=key, reason=reason)
 
+    def log_failed_check(store: str, reason: str) -> None:
+        log.log_throttled("error", "key_store_not_answering", store=store, reason=reason)
+
     require_original = partial(copy_mark.require_original, Path(configuration.directory))
     reconciliation = Reconciler(registry, backings, clock, log_unfinished_destruction, require_original)
     rate = request_quotas.compute_rate_of_shared_quota(configuration.request_quotas, KEY_STORE_REQUESTS_QUOTA)
@@ -189,6 +193,9 @@ async def _serve_key_stores(
             )
         )
         reconciliation_task = tasks.create_task(reconciliation.run())
+        health_task = tasks.create_task(
+            watch_key_stores(registry, backings, SystemRandomness(), log_failed_check, require_original)
+        )
         with suppress(PeerUnavailable, Refusal, RepositoryError, OSError):  # reported below if they persist
             await sharing.reencrypt_registry_under_newest_key(registry, fetch_keys)
         keys_task = tasks.create_task(
@@ -205,6 +212,7 @@ async def _serve_key_stores(
         administration.close()
         domain_task.cancel()
         reconciliation_task.cancel()
+        health_task.cancel()
         keys_task.cancel()
 
 

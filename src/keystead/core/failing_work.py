@@ -15,11 +15,11 @@ _EVENTS_RETRIED_AT_ONCE: Final = (
     *("lifecycle_rules_not_checked", "write_locks_not_shared", "index_not_maintained", "part_not_removed"),
     *("documents_refused", "documents_not_written", "domain_forked", "partners not followed", "device failed"),
     *("audit trail not signed", "audit trail not inspected", "results of changes not recorded", "database_task_failed"),
-    "domain_key_usage_not_stored",
+    *("domain_key_usage_not_stored", "key_store_not_answering"),
 )
 _EVENTS_RETRIED_EACH_MINUTE: Final = (
     *("history_not_pruned", "replication_failed", "bucket_records_not_renewed", "end_of_key_unfinished"),
-    *("trail_not_archived", "events_not_delivered"),
+    *("trail_not_archived", "events_not_delivered", "rotation not replicated"),
 )
 MAX_RETRY_SECONDS_BY_EVENT: Final[Mapping[str, float]] = {
     **dict.fromkeys(_EVENTS_RETRIED_AT_ONCE, 30.0),

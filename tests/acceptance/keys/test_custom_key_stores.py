@@ -460,6 +460,14 @@ def test_errors_of_the_proxy_are_reported(key_stores: KeyStores) -> None:
         proxy.managers, proxy.secret, proxy.refusing = ["ACTIVE"], SECRET, ""
 
 
+def test_a_proxy_that_fails_is_noticed_without_a_request(key_stores: KeyStores, monkeypatch) -> None:
+    store = key_stores.create_key("external keys")["CustomKeyStoreId"]
+    monkeypatch.setattr(key_stores.proxy, "managers", ["UNAVAILABLE"])
+    event = f'"key_store_not_answering","store":"{store}","reason":"The external key store proxy cannot be reached."'
+    wait_until(lambda: event in key_stores.service.read_logs())
+    assert "KmsHealthCheck" in {asked["requestMetadata"]["kmsOperation"] for _, asked in key_stores.proxy.asked}
+
+
 def test_a_credential_can_be_renewed_while_connected(key_stores: KeyStores) -> None:
     """First at the proxy, then here."""
     key = key_stores.create_key("external keys")

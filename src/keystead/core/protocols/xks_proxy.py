@@ -152,6 +152,11 @@ def build_request_metadata(request: KeyStoreRequest) -> RequestMetadata:
     )
 
 
+def build_health_check_metadata(request_id: bytes) -> RequestMetadata:
+    """Return the metadata of a periodic health check, which no customer has requested."""
+    return RequestMetadata(kms_request_id=format_request_id(request_id).decode(), kms_operation="KmsHealthCheck")
+
+
 def build_proxy_request(store: KeyStore, region: str, action: str, payload: XksRequest, now: int) -> ProxyRequest:
     """Build a signed HTTP request to an XKS proxy. ``action``, such as ``health``, is the end of the URL path."""
     host = store.endpoint.removeprefix(URL_SCHEME)

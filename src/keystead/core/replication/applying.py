@@ -6,7 +6,7 @@ harm. ``spec/multi-region.md`` has the protocol.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,6 +27,9 @@ from keystead.core.replication import shared
 from keystead.core.replication.message import MessageContents
 from keystead.errors import RecordError
 from keystead.identifiers import DomainKeyId, Region
+
+MAX_ROTATION_DELAY_MS: Final = 60_000
+"""Regions that work confirm new material within seconds."""
 
 
 class KeyVersionChanges(NamedTuple):
@@ -127,6 +130,16 @@ def has_pending_replication(metadata: KeyMetadata) -> bool:
     return metadata.multi_region is not None and (
         bool(metadata.multi_region.unacknowledged) or _has_postponed_change(metadata)
     )
+
+
+def is_rotation_overdue(metadata: KeyMetadata, now: int) -> bool:
+    """Whether an enabled primary key still encrypts with its old material, long after it was rotated.
+
+    A key with imported material is never overdue: it refuses a rotation until every region has the material.
+    """
+    if metadata.pending is None or metadata.origin == EXTERNAL_ORIGIN or metadata.is_replica:
+        return False
+    return metadata.state == "Enabled" and now - metadata.pending.created > MAX_ROTATION_DELAY_MS
 
 
 def build_postponed_change_to_primary_key(vault: Vault, key: VerifiedKeyRecord, now: int) -> KeyTransaction | None:

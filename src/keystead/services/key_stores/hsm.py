@@ -82,6 +82,10 @@ class HsmBackend(KeyStoreBackend):
         await self.disconnect(store)
         await self._run_in_session(store, lambda _session: None)
 
+    async def check_health(self, store: KeyStore, _region: str, _request_id: bytes) -> None:
+        """Have the HSM generate a random byte."""
+        await self.generate_random(store, 1)
+
     async def disconnect(self, store: KeyStore) -> None:
         """Log out."""
 

@@ -16,6 +16,9 @@ class KeyStoreBackend(Protocol):
     async def connect(self, store: KeyStore, request: KeyStoreRequest) -> None:
         """Open a new connection, and check that keys can be used."""
 
+    async def check_health(self, store: KeyStore, region: str, request_id: bytes) -> None:
+        """Check that a connected key store still answers, without using a customer's key."""
+
     async def disconnect(self, store: KeyStore) -> None:
         """Close all connections."""
 

@@ -84,15 +84,15 @@ class XksBackend(KeyStoreBackend):
     async def connect(self, store: KeyStore, request: KeyStoreRequest) -> None:
         """Check the health of the proxy."""
         await self.disconnect(store)
-        xks_proxy.check_health(
-            await self._call(
-                store,
-                request,
-                "health",
-                xks_proxy.XksRequest(request_metadata=xks_proxy.build_request_metadata(request)),
-                xks_proxy.XksHealthResponse,
-            )
-        )
+        await self._require_health(store, request.region, xks_proxy.build_request_metadata(request))
+
+    async def check_health(self, store: KeyStore, region: str, request_id: bytes) -> None:
+        """Check the health of the proxy, as AWS KMS does periodically."""
+        await self._require_health(store, region, xks_proxy.build_health_check_metadata(request_id))
+
+    async def _require_health(self, store: KeyStore, region: str, metadata: xks_proxy.RequestMetadata) -> None:
+        payload = xks_proxy.XksRequest(request_metadata=metadata)
+        xks_proxy.check_health(await self._call(store, region, "health", payload, xks_proxy.XksHealthResponse))
 
     async def disconnect(self, store: KeyStore) -> None:
         """Close the idle connections. Other key stores with the same endpoint will reconnect."""
@@ -102,7 +102,7 @@ class XksBackend(KeyStoreBackend):
         """Return the id of the external key, if it exists and is suitable."""
         payload = xks_proxy.XksRequest(request_metadata=xks_proxy.build_request_metadata(request))
         xks_proxy.check_key(
-            await self._call(store, request, f"keys/{request.key}/metadata", payload, xks_proxy.XksKeyResponse)
+            await self._call(store, request.region, f"keys/{request.key}/metadata", payload, xks_proxy.XksKeyResponse)
         )
         return request.key
 
@@ -115,7 +115,9 @@ class XksBackend(KeyStoreBackend):
         )
         return xks_proxy.extract_outer_ciphertext(
             payload,
-            await self._call(store, request, f"keys/{request.key}/encrypt", payload, xks_proxy.XksEncryptResponse),
+            await self._call(
+                store, request.region, f"keys/{request.key}/encrypt", payload, xks_proxy.XksEncryptResponse
+            ),
         ).encode()
 
     async def decrypt(self, store: KeyStore, request: KeyStoreRequest) -> bytes:
@@ -133,7 +135,9 @@ class XksBackend(KeyStoreBackend):
             additional_authenticated_data=request.resource.encode(),
         )
         return (
-            await self._call(store, request, f"keys/{request.key}/decrypt", payload, xks_proxy.XksDecryptResponse)
+            await self._call(
+                store, request.region, f"keys/{request.key}/decrypt", payload, xks_proxy.XksDecryptResponse
+            )
         ).plaintext
 
     async def destroy(self, _store: KeyStore, _key: str) -> None:
@@ -145,9 +149,9 @@ class XksBackend(KeyStoreBackend):
         raise KeyStoreError(KeyStoreFailure.UNSUPPORTED)
 
     async def _call(
-        self, store: KeyStore, request: KeyStoreRequest, action: str, payload: xks_proxy.XksRequest, expected: type[T]
+        self, store: KeyStore, region: str, action: str, payload: xks_proxy.XksRequest, expected: type[T]
     ) -> T:
-        proxy_request = xks_proxy.build_proxy_request(store, request.region, action, payload, self._clock.now())
+        proxy_request = xks_proxy.build_proxy_request(store, region, action, payload, self._clock.now())
         if proxy_request.host.lower() not in self._hosts:
             raise KeyStoreError(KeyStoreFailure.UNREACHABLE)
         address, threads = self._hosts[proxy_request.host.lower()]

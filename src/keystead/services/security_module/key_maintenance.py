@@ -58,6 +58,9 @@ def continue_replicating_key(
     if change is not None:
         return messages.ReplicationMessagesResponse(change)
     related = key.metadata.multi_region
+    if related is not None and replication.is_rotation_overdue(key.metadata, now):
+        regions = ", ".join(related.unacknowledged)
+        module.event_log.log_throttled("rotation not replicated", key=key.metadata.key_id, regions=regions)
     unacknowledged = (
         () if related is None else filter(module.replication_messages.is_known_region, related.unacknowledged)
     )

@@ -1,6 +1,7 @@
 """The replicator runs as soon as a key changes, retries failures, and reports each of them."""
 
 import asyncio
+import json
 
 import pytest
 from msgspec.structs import replace
@@ -144,3 +145,25 @@ def test_a_record_that_a_failover_could_discard_is_neither_sent_nor_acknowledged
         assert count_versions() == [1, 1]
     assert regions.settle()
     assert count_versions() == [2, 2]
+
+
+def test_a_rotation_that_waits_for_a_lost_replica_is_reported_until_the_key_is_disabled():
+    """No exchange fails if a restored region lacks the replica, so only the module can tell."""
+    regions = Regions()
+    key = regions.create_replicated_key(FAR)
+    far = regions.of[FAR].repository
+    asyncio.run(far.remove(key, asyncio.run(far.get_record(key)).head))
+    regions.call_successfully(NEAR, "RotateKeyOnDemand", KeyId=key)
+
+    def poll_after(minutes):
+        regions.wait(minutes * 60_000)
+        regions.restart_replication()
+        assert regions.settle()
+        events = [json.loads(line) for host in regions.of[NEAR].domain.hosts for line in host.event_log.lines]
+        return [(event["key"], event["regions"]) for event in events if event["event"] == "rotation not replicated"]
+
+    assert poll_after(0) == []
+    assert poll_after(2) == [(key, FAR)]
+    assert len(poll_after(20)) == 2
+    regions.call_successfully(NEAR, "DisableKey", KeyId=key)
+    assert len(poll_after(20)) == 2

@@ -91,6 +91,10 @@ class Hsm:
         """Decrypt."""
         return self._runner.run(self.clusters.decrypt(STORE, make_request(sealed)))
 
+    def check_health(self) -> None:
+        """Check that the HSM answers."""
+        self._runner.run(self.clusters.check_health(STORE, "eu-central-1", bytes(16)))
+
     def disconnect(self) -> None:
         """Disconnect the key store."""
         self._runner.run(self.clusters.disconnect(STORE))
@@ -274,3 +278,11 @@ def test_a_key_that_a_lost_login_hides_is_still_destroyed(hsm: Hsm) -> None:
         asyncio.run(hsm.clusters.destroy(STORE, "key-1"))
     hsm.disconnect()
     assert get_failure(hsm.encrypt) is KeyStoreFailure.NO_HSM_KEY
+
+
+@pytest.mark.slow
+def test_the_health_check_fails_while_the_hsm_is_unreachable(hsm: Hsm) -> None:
+    hsm.check_health()
+    hsm.faults.fail("C_GenerateRandom", LOST_SESSION_ERRORS["CKR_DEVICE_ERROR"], times=2)
+    assert get_failure(hsm.check_health) is KeyStoreFailure.HSM_UNAVAILABLE
+    hsm.check_health()
