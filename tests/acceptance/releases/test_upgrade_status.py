@@ -14,6 +14,7 @@ import pytest
 
 from keystead.admin.provision.upgrade.cluster_upgrade import FLOOR_ANNOTATION
 from keystead.admin.provision.upgrade.forecast import UpgradeFacts, forecast_restart
+from keystead.backup.state.state_files import READ_BACK_REQUEST_FILE
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.namespace import Namespace
 from tests.acceptance.probes import wait_until
@@ -89,6 +90,17 @@ def test_the_last_release_is_told_what_a_restart_would_end(tmp_path: Path) -> No
         showing, _, accepting, _ = read_advice(show_status(data))
         assert "module-3  active  root secret in memory" in run_successfully(*showing[1:])
         run_successfully(*accepting[1:], *issuer)
+
+
+def test_automatic_backups_of_the_last_release_raise_no_false_alarm(tmp_path: Path, other_disk: Path) -> None:
+    """Monitoring runs the new command from its installation on, and the old coordinator reads no backup on request."""
+    data, old = tmp_path / "data", install_release(11, tmp_path)
+    with run_release(old, data):
+        setup = ("backup", "setup", "--to", other_disk, "--recovery-key", tmp_path / "recovery.key")
+        subprocess.run([*old, *setup, "--data", data], check=True)
+        assert list_codes(show_status(data, "--json")) == []
+        assert "intact when it was read back" in run_successfully("status", "--data", data)
+        assert not (data / "coordinator" / READ_BACK_REQUEST_FILE).exists()
 
 
 def test_the_chart_may_roll_only_once_the_upgrade_to_the_last_release_is_finished(tmp_path: Path) -> None:

@@ -533,7 +533,8 @@ async def _read_backups(
 ) -> BackupFacts:
     continuous = continuous_status.summarize_continuous_backup(services.get_report(service_names.COORDINATOR_SERVICE))
     asked = HostClock().now()
-    listing = read_target_report(directory) if await read_back.refresh_comparison(directory, continuous) else None
+    is_compared = await read_back.refresh_comparison(directory, continuous, services.format_levels)
+    listing = read_target_report(directory) if is_compared else None
     automatic, problems, warnings = automatic_status.check_automatic_backups(
         directory, continuous, database.version_dates, database.drills
     )
