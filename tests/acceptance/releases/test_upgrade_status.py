@@ -61,10 +61,14 @@ def test_the_advice_leads_from_an_older_version_to_a_finished_upgrade(tmp_path: 
     data = tmp_path / "data"
     with run_release(install_release(3, tmp_path), data):
         wait_until((data / "domain/format-level").exists)
-        assert list_codes(show_status(data, "--json")) == ["migration-needed", "backup-job-fails"]
-        setting_up, starting = read_advice(show_status(data))
+        assert list_codes(show_status(data, "--json")) == [
+            "migration-needed",
+            "backup-job-fails",
+            "no-automatic-backups",
+        ]
+        setting_up, _, starting = read_advice(show_status(data))
         assert run_keystead_command("upgrade", "finish", "--yes", "--data", str(data)).returncode == ExitStatus.REFUSED
-    assert read_advice(show_status(data)) == [setting_up, starting], "stopped services make no difference"
+    assert read_advice(show_status(data)) == [setting_up, setting_up, starting], "stopped services make no difference"
     assert "formats of 0.3.0" in show_status(data).stdout
 
     assert starting == ["keystead", "up", "--data", str(data)]
@@ -86,10 +90,36 @@ def test_the_last_release_is_told_what_a_restart_would_end(tmp_path: Path) -> No
         subprocess.run([*adding, "--data", data, "--fingerprint", refused.stderr.split()[-1]], check=True)
         subprocess.run([*old, "principal", "issuer", "put", "id.example", *issuer, "--data", data], check=True)
         status = show_status(data, "--json")
-        assert list_codes(status) == ["root-secrets-in-memory", "backup-job-fails", "email-unverified"]
+        assert list_codes(status) == ["root-secrets-in-memory", "no-automatic-backups", "email-unverified"]
         showing, _, accepting, _ = read_advice(show_status(data))
         assert "module-3  active  root secret in memory" in run_successfully(*showing[1:])
         run_successfully(*accepting[1:], *issuer)
+
+
+def test_each_kind_of_backup_of_the_last_release_is_told_what_ends(tmp_path: Path, other_disk: Path) -> None:
+    """One installation adds one kind after the other. Then the advice repairs its job, whose files get new names."""
+    data, files, key = tmp_path / "data", tmp_path / "files", tmp_path / "recovery.key"
+    old = ["/usr/bin/env", f"KEYSTEAD_DATA={data}", *install_release(11, tmp_path)]
+    files.mkdir()
+    job = ("backup", "--to", files, "--keep", "14", "--with-root-slots", "--data", data)
+
+    def list_codes_after(*arguments: str | Path) -> list[str]:
+        subprocess.run([*old, *arguments], check=True)
+        return list_codes(show_status(data, "--json"))
+
+    with run_release(old, data):
+        subprocess.run([*old, "backup", "keygen", "--recovery-key", key, "--output", tmp_path / "keys"], check=True)
+        assert list_codes_after(*job, "--encrypt-with", tmp_path / "keys") == ["no-automatic-backups"]
+        assert list_codes_after(*job) == ["backup-job-fails", "no-automatic-backups"]
+        codes = list_codes_after("backup", "continuous", "--to", other_disk)
+        assert codes == ["backup-job-fails", "continuous-backup-ends", "no-automatic-backups"]
+        setting_up, *_ = read_advice(show_status(data))
+    with running_keystead(data):
+        assert run_keystead_command(*map(str, job)).returncode == ExitStatus.REFUSED
+        run_successfully(*(key if word in {"FILE", "recovery.key"} else word for word in setting_up[1:]))
+        assert list_codes(show_status(data, "--json")) == ["backup-job-changes"]
+        run_successfully(*job)
+    assert [file.suffix for file in sorted(files.iterdir())] == [".age", ".backup", ".age"]
 
 
 def test_automatic_backups_of_the_last_release_raise_no_false_alarm(tmp_path: Path, other_disk: Path) -> None:

@@ -103,5 +103,14 @@ async def read_last_test(database: Queries) -> tuple[Proof, int] | None:
     return (Proof(rows[0][0]), rows[0][1]) if rows else None
 
 
+async def has_untested_backup(database: Queries) -> bool:
+    """Whether a backup without a proof was ever recorded. Raises RepositoryUnavailable.
+
+    That is an unencrypted file, or any file beside automatic backups.
+    """
+    where = "WHERE proof IS NULL" if await has_content_columns(database) else ""
+    return bool(await database.fetch(f"SELECT 1 FROM backups {where} LIMIT 1"))  # noqa: S608
+
+
 async def _read_revision(database: Queries) -> str:
     return str((await database.fetch(SELECT_INSTALLED_REVISIONS))[-1][0])

@@ -39,6 +39,9 @@ class UpgradeFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The members whose root secret is only in memory."""
     uses_postgresql: bool = False
     has_automatic_backups: bool = False
+    has_continuous_backup: bool = False
+    has_recovery_key: bool = False
+    may_have_unencrypted_job: bool = False
 
     @property
     def needs_migration(self) -> bool:
@@ -87,6 +90,29 @@ def _advise_backup(facts: UpgradeFacts) -> str:
     if facts.has_automatic_backups and facts.old_program:
         return f"{step}: {shlex.join((*facts.old_program, 'backup', 'now'))}"
     return f"{step}, as its own manual describes"
+
+
+def forecast_backups(facts: UpgradeFacts, setup_command: str) -> Iterator[UpgradeFinding]:
+    """Yield what this version ends or changes of a host's backups."""
+    if facts.may_have_unencrypted_job and facts.has_recovery_key:
+        what = (
+            "a job without --encrypt-with goes on in this version, but only the recovery key opens its files, "
+            "and their names end in .age instead of .backup"
+        )
+        step = "adapt whatever copies, deletes or restores those files, as in docs/how-to/backup-files.md"
+        yield UpgradeFinding("backup-job-changes", what, step)
+    if facts.has_automatic_backups:
+        return
+    when = "once this version runs, " if facts.has_old_services else ""
+    step = f"{when}set up automatic backups: {setup_command}"
+    if facts.may_have_unencrypted_job and not facts.has_recovery_key:
+        what = "backups are always encrypted in this version, so a job without --encrypt-with fails on this host"
+        yield UpgradeFinding("backup-job-fails", what, step)
+    if facts.has_continuous_backup:
+        what = "the files of this version do not continue the continuous backup, so it restores only onto an older file"
+        yield UpgradeFinding("continuous-backup-ends", what, step)
+    what = "this host has no automatic backups, without which the status check fails in this version"
+    yield UpgradeFinding("no-automatic-backups", what, step)
 
 
 def advise_restart(facts: UpgradeFacts) -> str:

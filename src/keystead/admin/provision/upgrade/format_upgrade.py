@@ -8,11 +8,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from keystead import errors
+from keystead.admin.backup.common.advice import format_setup_command
 from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
 from keystead.admin.provision.upgrade import host_survey, new_defaults
 from keystead.admin.provision.upgrade.cluster_upgrade import examine_cluster
-from keystead.admin.provision.upgrade.forecast import FLOOR_VERSION, GUIDE, UpgradeFacts, is_older
+from keystead.admin.provision.upgrade.forecast import FLOOR_VERSION, GUIDE, UpgradeFacts, forecast_backups, is_older
 from keystead.admin.provision.upgrade.report import ProcessReport, UpgradeReport, describe_upgrade
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL, VERSION_BY_LEVEL
@@ -79,6 +80,7 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
             f"follow the steps of {format_command('upgrade', 'status', data=data)}",
         )
     if not report.finished:
+        _warn_of_backups(data, report)
         if not yes:
             _require_confirmation(report, data)
         report = _build_report(_query_format_levels(MAX_SUPPORTED_FORMAT_LEVEL))
@@ -89,6 +91,15 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
     _print_finished(report, data, as_json=as_json)
     _advise_history_switches(data)
     return ExitStatus.DONE
+
+
+def _warn_of_backups(data: Path, report: UpgradeReport) -> None:
+    """Repeat what the upgrade has ended, for an operator who has skipped ``upgrade status``."""
+    if get_layout().name is LayoutName.KUBERNETES:  # the chart refuses to end its job
+        return
+    facts = host_survey.gather_facts(data, report.level, report.newest, has_old_services=False)
+    for finding in forecast_backups(facts, format_setup_command(Path.cwd())):
+        print_message(f"warning: {finding.what}", finding.next_step)
 
 
 def _advise_history_switches(data: Path) -> None:

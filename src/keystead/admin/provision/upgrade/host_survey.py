@@ -11,11 +11,14 @@ from keystead.admin.provision.upgrade import database_upgrade, host_upgrade, new
 from keystead.admin.provision.upgrade.forecast import UpgradeFacts, UpgradeFinding, forecast_restart
 from keystead.admin.provision.upgrade.memory_modules import list_memory_modules
 from keystead.backup.full import recovery_keys
+from keystead.backup.state import continuous_files, state_files
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.errors import OperatorError, RepositoryError
 from keystead.host.advice import get_layout
 from keystead.host.data_directory import find_shared_services_directory, locate_repository
 from keystead.host.layout import LayoutName
 from keystead.host.service_names import COORDINATOR_SERVICE
+from keystead.persistence.domain.backups import has_untested_backup
 from keystead.persistence.engines import engine, sqlite
 from keystead.persistence.history.journal_copy import JOURNAL_DIRECTORY
 
@@ -35,7 +38,10 @@ def gather_facts(named: Path, level: int, running_level: int, *, has_old_service
         data=named,
         memory_modules=list_memory_modules(Path()),
         uses_postgresql=engine.is_postgresql_url(locate_repository(Path())),
-        has_automatic_backups=_has_recovery_key(Path()),
+        has_automatic_backups=continuous_files.read_policy(Path()) is not None,
+        has_continuous_backup=Path(COORDINATOR_SERVICE, state_files.SETTINGS_FILE).exists(),
+        has_recovery_key=_has_recovery_key(Path()) or _has_recovery_key(find_shared_services_directory(Path.cwd())),
+        may_have_unencrypted_job=level < MIN_WRITTEN_FORMAT_LEVEL or _may_have_unencrypted_job(),
     )
 
 
@@ -46,8 +52,7 @@ def list_findings(data: Path, facts: UpgradeFacts) -> list[UpgradeFinding]:
         findings += _find_refusals(data)
     if facts.needs_migration:
         findings += _find_lack_of_space(data, facts)
-    has_recovery_key = facts.has_automatic_backups or _has_recovery_key(find_shared_services_directory(data))
-    return [*findings, *new_defaults.forecast_new_defaults(data, facts, has_recovery_key=has_recovery_key)]
+    return [*findings, *new_defaults.forecast_new_defaults(data, facts)]
 
 
 def _find_refusals(data: Path) -> Iterator[UpgradeFinding]:
@@ -82,4 +87,11 @@ def _has_recovery_key(data: Path) -> bool:
     try:
         return bool(recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).recipients)
     except (OperatorError, OSError):  # only automatic backups write this file
+        return True
+
+
+def _may_have_unencrypted_job() -> bool:
+    try:
+        return engine.run_on_database(locate_repository(Path()), has_untested_backup)
+    except (OperatorError, RepositoryError):  # another finding names that
         return True

@@ -8,7 +8,7 @@ from keystead.admin.backup.common.advice import format_setup_command
 from keystead.admin.common.identity_store import open_identity_store
 from keystead.admin.iam.principals import open_store_directory
 from keystead.admin.iam.sealing_keys import replace_keys
-from keystead.admin.provision.upgrade.forecast import UpgradeFacts, UpgradeFinding
+from keystead.admin.provision.upgrade.forecast import UpgradeFacts, UpgradeFinding, forecast_backups
 from keystead.core.identities.issuers import EMAIL_CLAIM, Issuer
 from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.trust import list_condition_keys
@@ -33,14 +33,11 @@ def list_issuers_that_need_verified_email(stored: IdentityStore) -> list[Issuer]
     ]
 
 
-def forecast_new_defaults(data: Path, facts: UpgradeFacts, *, has_recovery_key: bool) -> Iterator[UpgradeFinding]:
+def forecast_new_defaults(data: Path, facts: UpgradeFacts) -> Iterator[UpgradeFinding]:
     """Yield the backup jobs, sign-ins and sessions of a host that this version would refuse or end."""
     if facts.level >= LEVEL_OF_NEW_DEFAULTS:
         return
-    if not has_recovery_key:
-        what = "backups are always encrypted in this version, so a job without --encrypt-with fails on this host"
-        step = f"once this version runs, set up automatic backups: {format_setup_command(data)}"
-        yield UpgradeFinding("backup-job-fails", what, step)
+    yield from forecast_backups(facts, format_setup_command(data))
     try:
         with open_store_directory(data) as disk:
             store = open_identity_store(disk)

@@ -224,6 +224,11 @@ def test_the_status_names_the_issuers_whose_sign_ins_may_stop(data: Path, capsys
     assert re.findall(r"sign-ins through (\S+)", capsys.readouterr().out) == ["by-mail.example"]
 
 
+def test_finishing_names_the_backups_that_have_ended(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_upgrade_command(data, "finish", "--yes") == ExitStatus.DONE
+    assert "warning: this host has no automatic backups" in capsys.readouterr().err
+
+
 def test_an_upgrade_from_below_the_floor_is_not_finished(data, monkeypatch, capsys):
     monkeypatch.setattr(FakeCoordinator, "level", MIN_WRITTEN_FORMAT_LEVEL - 1)
     assert run_upgrade_command(data, "finish", "--yes") == ExitStatus.REFUSED
