@@ -37,7 +37,7 @@ from keystead.core.backup.segments import SegmentChain, derive_stream_id
 from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 from keystead.core.common_metrics import Sample
 from keystead.core.failures import FailureCode, classify_backup_error
-from keystead.errors import ChangesMissing, FormatError, KeysteadError, PeerUnavailable
+from keystead.errors import ChangesMissing, ChangesStopped, FormatError, KeysteadError, PeerUnavailable
 from keystead.persistence.domain import backups
 from keystead.persistence.history.lost_changes import summarize_losses
 from keystead.persistence.stores.drill_log import read_drill_log
@@ -213,6 +213,8 @@ class FullBackups:
         """Take and store a backup; return False if a change of the domain has interrupted it."""
         if await summarize_losses(self._context.database) is not None:
             raise ChangesMissing("committed changes are missing from the database: run keystead repository losses")
+        if shipper.was_rolled_back and policy.order.startswith(backup_catalog.INCIDENTAL_ORDER_PREFIX):
+            raise ChangesStopped("this host has gone back in time, and would hide the newer data: see keystead status")
         catalog = self._get_catalog(shipper)
         self._remove_leftovers(shipper)
         store = self._open_store(shipper.settings)

@@ -17,7 +17,7 @@ from keystead.backup.state.state_files import (
     FullBackupRecord,
     RestoreStartingPoint,
 )
-from keystead.core.backup.catalog import BackupPolicy
+from keystead.core.backup.catalog import INCIDENTAL_ORDER_PREFIX, BackupPolicy
 from keystead.core.backup.comparison import Verdict
 from keystead.core.backup.drills import Drill
 from keystead.core.backup.notices import Notice, OwnNotices
@@ -187,7 +187,8 @@ def write_policy(data: Path, policy: BackupPolicy | None) -> None:
 def request_full_backup(data: Path) -> None:
     """Have the coordinator take a full backup soon, if it takes any. Only full backups contain a host's settings."""
     if (policy := read_policy(data)) is not None:
-        write_policy(data, msgspec.structs.replace(policy, order=SystemRandomness().generate_bytes(16).hex()))
+        order = INCIDENTAL_ORDER_PREFIX + SystemRandomness().generate_bytes(16).hex()
+        write_policy(data, msgspec.structs.replace(policy, order=order))
 
 
 def read_catalog(data: Path) -> full_files.Catalog | None:

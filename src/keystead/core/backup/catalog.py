@@ -13,6 +13,8 @@ from keystead.core.clock_gaps import AgeMeter, measure_clock_age
 DAY_MS: Final = 86_400_000
 DEFAULT_KEPT_BACKUPS: Final = 7
 DEFAULT_KEPT_DAYS: Final = 14
+INCIDENTAL_ORDER_PREFIX: Final = "incidental-"
+"""Marks an order that is only a step of another task. Nobody has agreed that its backup hides a rollback."""
 _EXPIRY_GRACE_DAYS: Final = 7
 
 

@@ -14,7 +14,7 @@ from keystead.backup.shipping import service
 from keystead.backup.state import continuous_files, full_files
 from keystead.backup.target.targets import DirectoryTarget, format_segment_name
 from keystead.core.backup.catalog import DAY_MS, Proof
-from keystead.errors import PeerUnavailable
+from keystead.errors import ChangesStopped, PeerUnavailable
 from keystead.host.system import HostDisk
 from tests.simulators import backup_host
 
@@ -68,6 +68,25 @@ def test_a_reverted_host_neither_takes_nor_deletes_backups(host):
     host.undo_revocation()
     host.clock.offset += 30 * DAY_MS
     assert host.run_round(keep=1) == before
+
+
+def test_a_reverted_host_takes_no_backup_that_is_only_a_step_of_another_task(host):
+    """A migration asks for one, and a revert to a snapshot from before an upgrade repeats the migration."""
+
+    def request_backup():
+        continuous_files.request_full_backup(host.data)
+        return host.run_round(order=continuous_files.read_policy(host.data).order)
+
+    before = host.run_round()
+    assert len(request_backup()) == len(before) + 1
+    host.undo_revocation()
+    with pytest.raises(ChangesStopped, match="gone back in time"):
+        request_backup()
+    host.ship()
+    assert host.shipper.was_rolled_back
+    host.back_up()
+    host.ship()
+    assert not host.shipper.was_rolled_back
 
 
 def test_a_copy_deletes_no_backup_of_its_original(host):

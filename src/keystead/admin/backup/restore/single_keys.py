@@ -7,8 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from keystead.admin.backup.common import advice, survey
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
@@ -42,7 +40,6 @@ from keystead.persistence.history.journal_copy import build_copy_path
 from keystead.persistence.keys import key_copies
 from keystead.primitives import age
 from keystead.primitives.process_hardening import disable_memory_dumps
-from keystead.primitives.randomness import SystemRandomness
 
 
 class _OutdatedKey(NamedTuple):
@@ -270,10 +267,9 @@ async def _put_back(data: Path, found: Mapping[KeyId, WholeKey], outdated: Mappi
 
 def _renew_backups(data: Path) -> list[Remark]:
     """Order a full backup, because later changes of the keys do not fit one that has their outdated rows."""
-    policy = continuous_files.read_policy(data)
-    if policy is None:
+    if continuous_files.read_policy(data) is None:
         return [Remark(f"next: take a full backup: {advice.suggest_proved_backup(data)}")]
-    continuous_files.write_policy(data, replace(policy, order=SystemRandomness().generate_bytes(16).hex()))
+    continuous_files.request_full_backup(data)
     if is_postgresql_url(locate_repository(data)) and not is_cluster_selected():
         return [Remark(f"on any other host that takes backups, run {format_command('backup', 'now', data=data)}")]
     return []
