@@ -148,6 +148,23 @@ def test_each_refusal_changes_nothing_and_names_the_command_that_goes_on(host: H
     assert host.read_state().members == host.exposed.members
 
 
+def test_each_region_takes_the_key_of_its_own_operator(tmp_path: Path, other_disk: Path) -> None:
+    regions = ("--region", "us-east-1", "--region", "eu-west-1")
+    with running_keystead(tmp_path / "keystead-data", *regions) as service:
+        host = Host(service, tmp_path)
+        further = DomainDocumentLocation(data=host.data / "regions/eu-west-1")
+        host.run(f"backup setup --to {other_disk} --recovery-key recovery.key")
+        spared = ("module-1", "module-2", "coordinator", "authentication", "identity")
+        command = " --not-exposed ".join((host.replace_keys, *spared))
+        refusal = host.run(command, ExitStatus.REFUSED)
+        assert "no --key is that of an operator of eu-west-1" in refusal
+        assert read_domain(further).state.domain.hex() in host.run(refusal.partition("this lists: ")[2])
+        assert host.read_state() == host.exposed
+
+        host.run(f"{command} --key {further.data}/operator/operator_key")
+        assert host.read_state().removed_operators == read_domain(further).state.removed_operators != ()
+
+
 def test_a_quorum_signs_elsewhere_and_a_stolen_plan_is_made_anew(host: Host) -> None:
     """A second theft copies the plan with its new keys, one of which has already joined the domain."""
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", host.folder / "cy"], check=True)

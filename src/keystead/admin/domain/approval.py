@@ -123,6 +123,9 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
         preview = requests.preview_request(domain, request)
         print_message(f"signing: {preview.summary}")
         approved = self.sign(saved or change_request.CODEC.encode(request))
+        # A command for several regions has the keys of all their operators.
+        if own := tuple(entry for entry in approved.signatures if entry.operator in state.operators_by_id):
+            approved = msgspec.structs.replace(approved, signatures=own)
         progress = requests.check_approval(domain, approved)
         if not progress.has_quorum:
             if saved is None:

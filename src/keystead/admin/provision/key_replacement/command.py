@@ -129,13 +129,24 @@ class _Host(NamedTuple):
         return make_plan(regions, list(services.read_keys(self.directories)), exposed, HostClock().now())
 
     def check_keys(self) -> None:
-        """Refuse a key that no region knows, such as the one that the step before has replaced."""
+        """Refuse a key that no region knows, as after the step before, and a region that knows none of the keys."""
         self.approval.check_files()
+        signable = set()
         for key in self.approval.keys:
-            if all(signing.is_key_obsolete(key, directory) for directory in self.directories.values()):
+            regions = [name for name, data in self.directories.items() if not signing.is_key_obsolete(key, data)]
+            if not regions:
                 raise errors.ForbiddenError(
                     f"nothing was changed, because {key} is not the key of a current operator",
                     f"give --key the key of an operator that this lists: {format_command('domain', 'show')}",
+                )
+            signable.update(regions)
+        if self.approval.agent_keys or self.approval.signatures:
+            return
+        for region, data in self.directories.items():
+            if region not in signable:
+                raise errors.ForbiddenError(
+                    f"nothing was changed, because no --key is that of an operator of {region}",
+                    f"add --key for an operator that this lists: {format_command('domain', 'show', data=data)}",
                 )
 
     def confirm(self, plan: Plan) -> None:
