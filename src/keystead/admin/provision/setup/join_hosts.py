@@ -33,6 +33,7 @@ from keystead.bootstrap.supervisor import first_start, main
 from keystead.core.domain.change_request import AddHost
 from keystead.core.domain.fingerprints import compute_document_fingerprint, compute_host_fingerprint
 from keystead.core.domain.state import Member, Name, Operator, compute_module_fingerprint, derive_operator_id
+from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
 from keystead.host import service_names, system
@@ -46,6 +47,7 @@ from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
+from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
@@ -359,6 +361,7 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         production_host.check_certificates_readable(options)
         production_host.check_certificate_periods(options)
         if incoming.read_installation() is None:
+            _require_migrated_domain(invitation)
             if options.root == Path("/"):  # while an image is built, the database may be unreachable
                 production_host.check_database(options, invitation.domain)
             production_host.prepare_staging_directory(incoming, options)
@@ -378,6 +381,16 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         )
     production_host.start_services(options)
     return ExitStatus.DONE
+
+
+def _require_migrated_domain(invitation: Invitation) -> None:
+    """The new coordinator would migrate the shared database as soon as the older ones pause, and lock them out."""
+    level = invitation.documents.get(DATA_FORMAT_LEVEL_FILE, b"")
+    if level.isdigit() and int(level) < MIN_WRITTEN_FORMAT_LEVEL:
+        raise ForbiddenError(
+            f"the invitation is from hosts with data of format level {int(level)}, on which this version cannot run",
+            "upgrade those hosts as in docs/how-to/upgrade.md#upgrade-from-an-older-version, and get a new invitation",
+        )
 
 
 def _require_invited_domain(existing: Installation | None, invitation: Invitation) -> None:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import sqlite3
 import ssl
 import stat
@@ -473,6 +474,15 @@ def test_a_host_of_another_domain_is_not_reported_as_joined(root: Path) -> None:
     invitation = Invitation("cd" * 32, "", "", "", [], {})
     with pytest.raises(ForbiddenError, match=f"has data of the domain {INSTALLATION_RECORD.domain}"):
         join_domain(make_host_options(root, name="host-b", address="host-b.example:7601"), invitation, as_json=True)
+
+
+def test_no_host_joins_hosts_whose_data_is_not_migrated(root: Path) -> None:
+    shutil.rmtree(root / "var" / "lib" / "keystead" / "incoming")
+    options = make_host_options(root, name="host-b", address="host-b.example:7601")
+    invitation = Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {"format-level": b"10"})
+    with pytest.raises(ForbiddenError, match="data of format level 10"):
+        join_domain(options, invitation, as_json=True)
+    assert not (root / "etc" / "keystead").exists()
 
 
 def test_no_host_joins_with_an_expired_certificate(root: Path) -> None:
