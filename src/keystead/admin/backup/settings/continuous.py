@@ -149,6 +149,8 @@ def start_shipping(
         _remove_state_files(data, state_files.NOTICE_FILES)
     settings = target_identity.recall_target(data, settings)
     is_new = former is None or is_copy or not target_identity.has_same_address(former, settings)
+    if is_new or replaces_key:
+        notices.require_no_lost_changes(data)
     _prepare_target(data, settings, store, builder.dialog, is_new=is_new, yes=yes)
     remarks: list[Remark] = []
     if former is not None and not is_copy:

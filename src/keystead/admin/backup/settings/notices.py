@@ -3,6 +3,7 @@
 See ``spec/continuous-backup.md``, section 6.
 """
 
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 
@@ -30,6 +31,7 @@ from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
+from keystead.persistence.history.journal_pending import has_journal
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.sealing import NONCE_BYTES
 
@@ -77,6 +79,22 @@ def require_accepted_loss(data: Path, end: Checkpoint) -> None:
     async def is_lost(database: Database) -> bool:
         return await lost_changes.report_unknown_changes(database, end, "the backup target", HostClock().now())
 
+    _refuse_to_hide_loss(data, is_lost)
+
+
+def require_no_lost_changes(data: Path) -> None:
+    """Raise ForbiddenError while the database lacks changes, before a host leaves the stream that may have them.
+
+    That stream would be marked as superseded, and the new one would get no full backup.
+    """
+
+    async def is_lost(database: Database) -> bool:
+        return await has_journal(database) and await lost_changes.summarize_losses(database) is not None
+
+    _refuse_to_hide_loss(data, is_lost)
+
+
+def _refuse_to_hide_loss(data: Path, is_lost: Callable[[Database], Awaitable[bool]]) -> None:
     try:
         if not run_on_database(locate_repository(data), is_lost):
             return
@@ -85,8 +103,8 @@ def require_accepted_loss(data: Path, end: Checkpoint) -> None:
             f"cannot use the database: {error}", f"check {format_command('status')}, and try again"
         ) from None
     raise ForbiddenError(
-        "this host has gone back in time, and new backups of it would hide the later changes from a restore",
-        f"follow {format_command('status', data=data)}",
+        "the database has gone back in time, and new backups of it would hide the later changes from a restore",
+        f"first follow {format_command('status', data=data)}",
     )
 
 
