@@ -4,7 +4,7 @@ A restored or copied host cannot know whether the original is gone. It therefore
 ended when the copy was made. Any later segment there shows that the original went on.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from keystead.backup.state.continuous_files import (
 )
 from keystead.backup.target.locations import open_target
 from keystead.backup.target.targets import format_segment_name, parse_segment_number
+from keystead.core.backup.notices import Place
 from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.advice import format_command
@@ -32,19 +33,34 @@ def read_predecessors(data: Path) -> dict[str, int]:
 def record_predecessors(data: Path, last_numbers: Mapping[str, int]) -> None:
     """Record that these streams had reached these segments when this host was made; raises OSError."""
     known = read_predecessors(data)
-    later = {stream_id: number for stream_id, number in last_numbers.items() if number > known.get(stream_id, -1)}
-    if later:
-        write_state_file(data, state_files.PREDECESSORS_FILE, known | later)
+    if (merged := _merge_numbers(known, last_numbers)) != known:
+        write_state_file(data, state_files.PREDECESSORS_FILE, merged)
+
+
+def _merge_numbers(known: dict[str, int], others: Mapping[str, int]) -> dict[str, int]:
+    return known | {stream_id: number for stream_id, number in others.items() if number > known.get(stream_id, -1)}
+
+
+def find_original(data: Path) -> dict[str, int]:
+    """Return the last known segment of the host that this one was restored or copied from; raises OSError."""
+    found = {}
+    start = read_state_file(data, state_files.REPLAY_START_POSITION_FILE, state_files.RestoreStartingPoint)
+    if start is not None:
+        found = {derive_stream_id(start.stream_key): start.segment.number}
+    progress = read_state_file(data, state_files.PROGRESS_FILE, state_files.BackupProgress)
+    if progress is not None and read_foreign_origin(data) is not None:
+        found = _merge_numbers(found, {progress.stream_id: progress.segment.number})
+    return found
 
 
 def record_original(data: Path) -> None:
     """Record the stream of the host that this one was restored or copied from, before its files are replaced."""
-    start = read_state_file(data, state_files.REPLAY_START_POSITION_FILE, state_files.RestoreStartingPoint)
-    if start is not None:
-        record_predecessors(data, {derive_stream_id(start.stream_key): start.segment.number})
-    progress = read_state_file(data, state_files.PROGRESS_FILE, state_files.BackupProgress)
-    if progress is not None and read_foreign_origin(data) is not None:
-        record_predecessors(data, {progress.stream_id: progress.segment.number})
+    record_predecessors(data, find_original(data))
+
+
+def list_own_places(data: Path) -> Sequence[Place]:
+    """Return the directories that this host has written to. Those in the records of a copy are the original's."""
+    return read_own_notices(data).places if read_foreign_origin(data) is None else ()
 
 
 def record_own_streams(data: Path, settings: state_files.BackupSettings) -> None:
@@ -60,16 +76,22 @@ def record_own_streams(data: Path, settings: state_files.BackupSettings) -> None
 
 
 def require_stopped_predecessors(
-    data: Path, settings: state_files.BackupSettings, dialog: Dialog, *, asks: bool = False
+    data: Path,
+    settings: state_files.BackupSettings,
+    dialog: Dialog,
+    *,
+    unrecorded: Mapping[str, int] | None = None,
+    asks: bool = False,
 ) -> None:
     """Raise ForbiddenError if a restore from the target could prefer this host to a predecessor that went on.
 
+    ``unrecorded`` has further predecessors.
     ``asks`` is for a copy that has not taken over, whose original may only be stopped for a rehearsal.
     Raises OSError or PeerUnavailable if the target cannot be read.
     """
     is_replacing = False
-    own_streams = {place.stream_id for place in read_own_notices(data).places}
-    for stream_id, last_number in read_predecessors(data).items():
+    own_streams = {place.stream_id for place in list_own_places(data)}
+    for stream_id, last_number in _merge_numbers(read_predecessors(data), unrecorded or {}).items():
         names = []
         with suppress(FileNotFoundError):
             names = list(

@@ -18,7 +18,6 @@ from keystead.backup.state import copy_mark, state_files
 from keystead.backup.state.continuous_files import (
     read_failure_reason,
     read_foreign_origin,
-    read_own_notices,
     read_policy,
     read_state_file,
     write_policy,
@@ -144,14 +143,16 @@ def start_shipping(
     settings = build_settings(data, stream_key, target, s3, has_units=has_units)
     stream_id = derive_stream_id(settings.stream_key)
     store = open_segment_store(settings.target, settings.s3, settings.stream_key)
-    predecessors.record_original(data)
-    if is_copy:
-        _remove_state_files(data, state_files.NOTICE_FILES)
-    settings = target_identity.recall_target(data, settings)
+    if not is_copy:
+        settings = target_identity.recall_target(data, settings)
     is_new = former is None or is_copy or not target_identity.has_same_address(former, settings)
     if is_new or replaces_key:
         notices.require_no_lost_changes(data)
     _prepare_target(data, settings, store, builder.dialog, is_new=is_new, yes=yes)
+    # Only now, because data that was refused as a copy may be the original, and return to its place.
+    predecessors.record_original(data)
+    if is_copy:
+        _remove_state_files(data, state_files.NOTICE_FILES)
     remarks: list[Remark] = []
     if former is not None and not is_copy:
         settings, remarks = target_identity.identify_target(data, former, settings)
@@ -188,11 +189,11 @@ def _prepare_target(
     try:
         # A host that was restored while the target was unreachable has settings, but has not used them.
         if is_new or read_state_file(data, state_files.PROGRESS_FILE, BackupProgress) is None:
-            predecessors.require_stopped_predecessors(
-                data, settings, dialog, asks=not yes and copy_mark.is_known_copy(data)
-            )
+            original, asks = predecessors.find_original(data), not yes and copy_mark.is_known_copy(data)
+            predecessors.require_stopped_predecessors(data, settings, dialog, unrecorded=original, asks=asks)
         if settings.s3 is None:
-            earlier = {place.stream_id for place in read_own_notices(data).places if place.target == settings.target_id}
+            places = predecessors.list_own_places(data)
+            earlier = {place.stream_id for place in places if place.target == settings.target_id}
             for name in {settings.place.stream_id, *earlier}:
                 create_stream_directory(Path(settings.target), name, data / service_names.COORDINATOR_SERVICE)
         store.list_numbers(0)
