@@ -8,7 +8,7 @@ from pathlib import Path, PurePosixPath
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.common import stored_objects, ways
+from keystead.admin.backup.common import advice, stored_objects, ways
 from keystead.admin.backup.common.memory_check import RESTORE, RESTORE_AGAINST, MemoryCheck
 from keystead.admin.backup.common.proof import describe_failed_test, prove_backup
 from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
@@ -260,7 +260,7 @@ def restore_backup(
             names = {PurePosixPath(file.path).name for file in summary.manifest.files}
             if state_files.REPLAY_START_POSITION_FILE in names:
                 unused = "" if source else ". To restore later changes too, use --changes-from"
-                builder.add_remarks([Remark(_advise_setup() + unused)])
+                builder.add_remarks([Remark(_advise_setup(data) + unused)])
             builder.add_verdict(advise_start(data))
     return builder.result
 
@@ -289,13 +289,13 @@ def restore_with_database(
                 adoption.adopt_databases([restored], survivor, data, builder)
         builder.add(_describe_restore(summary, data))
         if not dry_run:
-            builder.add_remarks([Remark(_advise_setup())])
+            builder.add_remarks([Remark(_advise_setup(data))])
             builder.add_verdict(advise_start(data))
     return builder.result
 
 
-def _advise_setup() -> str:
-    command = format_command("backup", "setup")
+def _advise_setup(data: Path) -> str:
+    command = advice.format_setup_command(data)
     return f"continuous backup is off on the restored host: once the host is running, run {command}"
 
 

@@ -32,6 +32,7 @@ from keystead.persistence.engines import sqlite
 from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.digest import sha256
 
+COMPARISON_ADVICE: Final = "check the directory after --against and its permissions. If it is damaged, omit that option"
 _SELECT_ENTRIES: Final = """
 SELECT epoch, position, created, CAST(previous AS BLOB), content, CAST(hash AS BLOB) FROM journal ORDER BY position
 """
@@ -93,7 +94,7 @@ def read_installation_keys(data: Path, before_reading: Callable[[Path], object] 
             before_reading(copy)
             return read_database(copy, HostClock().now(), with_pending=True)
     except OperatorError as error:
-        raise OperatorError(f"cannot read the keys in {data}: {error.problem}", error.next_step) from None
+        raise OperatorError(f"cannot read the keys in {data}: {error.problem}", COMPARISON_ADVICE) from None
 
 
 def read_material_ids(data: Path | None, domain: str) -> MaterialIds:

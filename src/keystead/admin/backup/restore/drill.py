@@ -235,7 +235,8 @@ def read_host(
         keys = contents.read_installation_keys(data, before_reading)
         return HostKnowledge(keys, contents.read_settings(data), uploaded, is_expected)
     except (OSError, OperatorError) as error:
-        dialog.report_progress(f"warning: the backups are not compared with the keys of this host: {error}")
+        reason = error.problem if isinstance(error, OperatorError) else error
+        dialog.report_progress(f"warning: the backups are not compared with the keys of this host: {reason}")
         return HostKnowledge((), HostSettings(unread=["keys and users"]), uploaded, is_expected)
 
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.common import ways
 from keystead.admin.backup.common.replay_options import ReplayOptions
+from keystead.admin.backup.restore.contents import COMPARISON_ADVICE
 from keystead.admin.backup.restore.replay import ReplayReport, replay_changes
 from keystead.admin.backup.restore.replay_files import list_renewed_modules
 from keystead.backup.full.archive import Manifest
@@ -79,7 +80,10 @@ def describe_renewed_modules(copy: Path, summary: BackupSummary, current: Collec
 
 def find_lost_versions(manifest: Manifest, against: Path, *, may_be_older: bool = False) -> list[str]:
     """List the versions of the domain that only a directory has; raises OperatorError if the backup is unusable."""
-    state = verify_domain(against, manifest.domain)
+    try:
+        state = verify_domain(against, manifest.domain)
+    except ForbiddenError as error:
+        raise ForbiddenError(error.problem, COMPARISON_ADVICE) from None
     if state.version < manifest.version:
         if may_be_older:
             return []

@@ -1,5 +1,6 @@
 """The unencrypted files of earlier versions restore, but not with a gap that nobody has accepted."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -76,3 +77,20 @@ def test_a_file_without_any_way_back_is_restored_but_does_not_succeed(site, host
     site.run_command("restore", "old.backup", "--data", "restored", status=ExitStatus.WAITING)
     assert "no key opens without" in site.messages
     assert Path("restored/repository.sqlite").exists()
+
+
+@pytest.mark.usefixtures("host")
+def test_the_advised_setup_has_the_options_that_it_needs(site):
+    site.run_command("restore", "old.backup", "--data", "restored")
+    assert "keystead backup setup --to TARGET --recovery-key recovery.key --data restored" in site.messages
+
+
+@pytest.mark.parametrize("source", ["old.backup", "--from target --recovery-key recovery.key"])
+@pytest.mark.parametrize(("against", "status"), [("mistyped", ExitStatus.REFUSED), ("damaged", ExitStatus.FAILED)])
+def test_a_directory_that_cannot_be_compared_is_not_blamed_on_the_backup(site, host, source, against, status):
+    shutil.copytree(host.data, "damaged", ignore=shutil.ignore_patterns("repository.sqlite*"))
+    Path("damaged/repository.sqlite").write_text("no database")
+    restore = ("restore", *source.split(), "--data", "restored")
+    site.run_command(*restore, "--against", against, status=status)
+    assert "If it is damaged, omit that option" in site.messages
+    site.run_command(*restore)
