@@ -7,7 +7,9 @@ import typer
 
 from keystead.cli.host_admission import AgentKeysOption, KeysOption, SignaturesOption
 from keystead.cli.options import DataOption, JsonOption
+from keystead.host.advice import format_repetition
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.host.terminal import print_message
 
 NotExposedOption = Annotated[
     list[str] | None,
@@ -51,4 +53,9 @@ def replace_keys(  # noqa: PLR0913, options of a command
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
     )
     incident = describe_incident(data, Question(exposed_at, not_exposed or [], backup_keys))
-    raise typer.Exit(print_result(command.replace_keys(data, incident, approval, TerminalDialog()), as_json=as_json))
+    try:
+        result = command.replace_keys(data, incident, approval, TerminalDialog())
+    except KeyboardInterrupt:
+        print_message("the replacement was interrupted, so exposed keys may still work", f"run: {format_repetition()}")
+        raise
+    raise typer.Exit(print_result(result, as_json=as_json))
