@@ -192,7 +192,9 @@ def test_credentials_are_replaced_as_advised(run, key: str, user: str) -> None:
     run(f"access import {user}.profile")
     before = json.loads(run(f"principal show {user} --json"))
     (old,) = before["access_keys"]
-    issued = run(find_advice(run(f"access retire {user}", ExitStatus.REFUSED)))
+    refusal = run(f"access retire {user}", ExitStatus.REFUSED)
+    assert "if the old one is deleted already, nothing is left to do" in refusal  # which IAM does not tell
+    issued = run(find_advice(refusal))
     assert "has another access key" in issued
     assert find_advice(run(f"access issue {user} -o third", ExitStatus.REFUSED)) == find_advice(issued)
     wait_until(lambda: "old, last use recorded" in run(f"access list {user}"))

@@ -120,7 +120,8 @@ def _order_access_keys(user: Identity, name: str) -> tuple[LongTermKey, LongTerm
     if len(user.keys) < principals.MAX_ACCESS_KEYS:
         raise errors.ForbiddenError(
             f"{name} has no access key that another one replaces",
-            f"first run: {format_command('access', 'issue', name)}",
+            "if the old one is deleted already, nothing is left to do. "
+            f"To replace the present one, first run: {format_command('access', 'issue', name)}",
         )
     old, *_, new = sorted(user.keys, key=lambda key: (key.active, key.created))
     if old.created and (old.active, old.created) == (new.active, new.created):  # IAM tells only whole seconds
