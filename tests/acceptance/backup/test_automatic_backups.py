@@ -19,6 +19,7 @@ import pytest
 from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.restore import from_target
 from keystead.admin.backup.settings.continuous import read_s3_settings
+from keystead.backup.state.plan import read_backup_plan
 from keystead.backup.target.locations import open_target
 from keystead.cli.app import run_cli
 from keystead.core.backup.catalog import Proof
@@ -312,6 +313,23 @@ def test_a_backup_follows_new_identity_keys_and_a_drop_by_itself(host: Service, 
     run("restore", "--from", target, "--recovery-key", key, "--data", tmp_path / "new")
     with running_keystead(tmp_path / "new") as service:
         require_decrypted(service, ciphertexts)
+
+
+def test_a_long_retention_outlasts_a_pause_of_the_backups_and_a_restore(host: Service, tmp_path: Path) -> None:
+    """The default retention would delete the earlier backups, although nobody has asked for that."""
+    target, key = set_up(host, "--keep", "30", "--keep-days", "365", "--with-root-slots")
+    chosen = read_backup_plan(host.data)
+    assert (chosen.keep, chosen.keep_days, chosen.root_secrets) == (30, 365, True)
+    run("backup", "continuous", "--off", "--data", host.data)
+    set_up(host)
+    assert read_backup_plan(host.data) == chosen
+    host.stop()
+    run("restore", "--from", target, "--recovery-key", key, "--data", tmp_path / "new")
+    with running_keystead(tmp_path / "new") as restored:
+        set_up(restored)
+        assert read_backup_plan(restored.data) == chosen
+        set_up(restored, "--keep-days", "20")
+        assert read_backup_plan(restored.data).keep_days == 20
 
 
 @pytest.mark.soak

@@ -23,9 +23,15 @@ def list_known_fingerprints(data: Path) -> set[str]:
     return {*keys.fingerprints, *(() if choices is None else choices.recipients)}
 
 
-def record_restoring_key(data: Path, identity: age.Identity, source: str) -> None:
-    """Record in a restored directory that this recovery key has opened ``source``. It does not become a recipient."""
-    choices = BackupChoices(source, (recovery_keys.compute_fingerprint(identity.recipient),))
+def record_restoring_key(
+    data: Path, identity: age.Identity, source: str, original: BackupChoices | None = None
+) -> None:
+    """Record in a restored directory that this recovery key has opened ``source``. It does not become a recipient.
+
+    The other choices of the ``original`` host stay, so that ``backup setup`` continues them.
+    """
+    fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
+    choices = replace(original or BackupChoices(source), target=source, recipients=(fingerprint,))
     continuous_files.write_state_file(data, state_files.OWN_NOTICES_FILE, OwnNotices(choices=choices))
 
 

@@ -13,6 +13,7 @@ from keystead.admin.backup.common.result_builder import ResultBuilder, join_resu
 from keystead.admin.backup.restore import adoption, contents, destination, summaries
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
 from keystead.admin.backup.restore.region import HostKnowledge, RegionRestore
+from keystead.admin.backup.restore.replay import read_last_choices
 from keystead.admin.backup.restore.report import RestoreReport, describe_report
 from keystead.admin.backup.restore.start_advice import advise_start
 from keystead.admin.backup.restore.unpacking import Candidate, Unpacker
@@ -63,9 +64,10 @@ def restore_from_target(
             adoption.check_databases(directories, options.survivor, builder)
             return builder.result
         for (directory, result), tested in zip(results.items(), [report, *report.regions], strict=True):
+            choices = read_last_choices(result.scratch.directory, result.stream.directory)
             destination.move_scratch(result.scratch, restored / directory)
             create.record_restored_backup(restored / directory, result.summary.manifest, tested.proof)
-            record_restoring_key(restored / directory, identity, options.source.absolute_target)
+            record_restoring_key(restored / directory, identity, options.source.absolute_target, choices)
         is_staged = is_staging_directory(data.absolute())
         if is_staged and "/" in report.backup:
             _record_target(restored, options)

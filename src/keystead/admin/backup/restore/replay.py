@@ -27,7 +27,7 @@ from keystead.backup.target.notices import read_latest_notice
 from keystead.backup.target.targets import BackupTarget, SegmentStore, StoredSegment, format_segment_name
 from keystead.core import journal
 from keystead.core.backup.clock_steps import ClockStep, review_times
-from keystead.core.backup.notices import derive_notice_key
+from keystead.core.backup.notices import BackupChoices, derive_notice_key
 from keystead.core.backup.segments import (
     EMPTY_JOURNAL_CHECKPOINT,
     NULL_SEGMENT_REFERENCE,
@@ -178,6 +178,15 @@ def describe_end(stream_key: bytes, directory: BackupTarget) -> str | None:
     if "://" in notice.choices.target:
         text += " (the bucket may be on another server)"
     return text
+
+
+def read_last_choices(directory: Path, stream: BackupTarget | None) -> BackupChoices | None:
+    """Return what operators last chose for the backups of the host that is unpacked in ``directory``, if known."""
+    with suppress(OSError, OperatorError, PeerUnavailable):  # this must not stop a restore
+        notice_key = derive_notice_key(read_starting_point(directory).stream_key)
+        if stream is not None and (notice := read_latest_notice(stream, notice_key)):
+            return notice.choices
+    return None
 
 
 def _list_segments_after_backup(store: SegmentStore, start: RestoreStartingPoint, target: str) -> list[int]:

@@ -182,14 +182,21 @@ def _load_key(data: Path, file: Path, target: str) -> _GivenKey:
 
 
 def _read_choices(data: Path) -> tuple[WriterKeys, BackupPolicy]:
-    """Return a region's settings. An additional region without backups starts with those of the first."""
-    policy = continuous_files.read_policy(data)
-    first = find_shared_services_directory(data)
-    if policy is None and first != data:
+    """Return a region's settings. An additional region without backups starts with those of the first.
+
+    Backups that were switched off, also by a restore, keep their retention and their choice of root secrets.
+    """
+    keys, policy = keys_file.read_writer_keys(data / keys_file.KEYS_FILE), continuous_files.read_policy(data)
+    if policy is not None:
+        return keys, policy
+    policy = BackupPolicy("", ())
+    if (first := find_shared_services_directory(data)) != data:
         notices.require_current_settings(first)
         keys, policy = _read_choices(first)
-        return keys, replace(policy, drilled=())
-    return keys_file.read_writer_keys(data / keys_file.KEYS_FILE), policy or BackupPolicy("", ())
+    if former := continuous_files.read_own_notices(data).choices:
+        keys = replace(keys, root_secrets=former.root_secrets)
+        policy = replace(policy, keep=former.keep, keep_days=former.keep_days)
+    return keys, replace(policy, drilled=())
 
 
 def _set_up_region(
