@@ -76,7 +76,8 @@ def put(  # noqa: PLR0913, options of a command
         ),
     ] = False,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Do not ask if roles already trust an earlier provider with this name.")
+        bool,
+        typer.Option("--yes", help="Do not ask if another provider gets the name, or fetched keys replace a file's."),
     ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,

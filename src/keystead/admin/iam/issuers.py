@@ -100,7 +100,14 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, confirmed: bool
         accepts_access_tokens=options.accepts_access_tokens,
         accepts_unverified_email=options.accepts_unverified_email,
     )
-    if roles := _list_inherited_roles(read_identity_store(data), name, options.url):
+    current = read_identity_store(data)
+    if issuer.is_fetched and any(known.name == name and not known.is_fetched for known in current.issuers):
+        require_yes(
+            f"The keys of {name} came from a file. Remove them, and trust the keys that the fetcher finds at its URL?",
+            yes=confirmed,
+            otherwise="to keep them, give that file with --keys",
+        )
+    if roles := _list_inherited_roles(current, name, options.url):
         require_yes(
             f"The trust policies of {', '.join(roles)} already name {name}, and may mean another provider. "
             f"Let the users of {issuer.url} assume these roles?",

@@ -19,6 +19,7 @@ from keystead.host.terminal import ExitStatus
 from keystead.identifiers import AccountId
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
+from tests.questions import find_repetition
 from tests.simulators.identity_trail import initialize_authentication
 from tests.simulators.web_tokens import make_key_set
 
@@ -211,10 +212,21 @@ def test_a_new_url_ends_sessions_and_so_needs_every_host(shell: Shell, monkeypat
 def test_replacing_an_issuer_reports_each_setting_that_changes(shell: Shell) -> None:
     shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")
     assert shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")[2] == ""
-    told = shell.run("put", "shop.example", "--audience", "other", "--subject-claim", "sub")[2]
+    told = shell.run("put", "shop.example", "--audience", "other", "--subject-claim", "sub", "--yes")[2]
     assert "--subject-claim: was upn, is now sub" in told
     assert "--audience: was keys, is now other" in told
     assert "--keys: was supplied in a file, is now fetched" in told
+
+
+def test_supplied_keys_give_way_to_fetched_ones_only_on_request(shell: Shell) -> None:
+    """Most clusters have the same issuer URL, at which the fetcher would find the keys of its own cluster."""
+    shell.put("far", "--audience", "keys", "--url", CLUSTER_ISSUER_URL)
+    supplied = shell.read_identity_store().issuers
+    status, _, refusal = shell.run("put", "far", "--audience", "keys", "--audience", "more")
+    assert (status, shell.read_identity_store().issuers) == (ExitStatus.REFUSED, supplied)
+    assert run_cli(find_repetition(refusal)) == ExitStatus.DONE
+    assert shell.list_issuers()[0]["keys"] == []
+    assert shell.run("put", "far", "--audience", "keys")[0] == ExitStatus.DONE
 
 
 def test_new_keys_do_not_reset_who_a_token_stands_for(shell: Shell) -> None:
