@@ -27,6 +27,7 @@ from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.trust import prepare_trust_policy, render_trust_policy
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.document import PolicyKind
+from keystead.core.policy.enforceability import has_idle_allow_list
 from keystead.host import system
 from keystead.host.advice import format_command
 from keystead.host.arguments import parse_unique_pairs
@@ -232,6 +233,7 @@ def _prepare_update(data: Path, name: str, options: PrincipalUpdate) -> _Options
         identity = replace(identity, **fields)
         for text in added:
             identity = _add_policy(identity, text)
+        _require_effective_limits(identity, stored)
         if trust is not None:
             identity = replace(identity, trust=_resolve_trust_policy(trust, identity.arn, stored))
             for problem in find_trust_problems(identity, stored.issuers):
@@ -239,6 +241,17 @@ def _prepare_update(data: Path, name: str, options: PrincipalUpdate) -> _Options
         return _change_tags(identity, tags, options.removed_tags)
 
     return apply_options
+
+
+def _require_effective_limits(identity: Identity, stored: IdentityStore) -> None:
+    """Raise ForbiddenError if an account gets a list of allowed actions beside a policy that allows everything."""
+    before = next((known.policies for known in stored.identities if known.arn == identity.arn), ())
+    if identity.kind == "root" and has_idle_allow_list(identity.policies) and not has_idle_allow_list(before):
+        raise errors.ForbiddenError(
+            f"one policy of {identity.arn} would allow everything, so the Allows of the others would limit nothing",
+            "replace its policies with --policy, or leave out the Allow of *. "
+            f"To see the present ones: {format_command('principal', 'show', identity.arn)}",
+        )
 
 
 def _add_policy(identity: Identity, text: str) -> Identity:

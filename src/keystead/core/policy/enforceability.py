@@ -11,6 +11,7 @@ from typing import Final
 from keystead.core.policy.budget import PolicyEvaluationBudget
 from keystead.core.policy.condition_keys import fold_case
 from keystead.core.policy.conditions import Condition
+from keystead.core.policy.decision import DESCRIBE_DOMAIN_ACTION
 from keystead.core.policy.document import (
     Effect,
     PolicyDocument,
@@ -181,3 +182,22 @@ def _has_only_key_actions(statement: Statement) -> bool:
     if actions is None or actions.negated:
         return False
     return all(text.lower().startswith(KEY_ACTION_PREFIXES) for text in actions.texts)
+
+
+def has_idle_allow_list(account_policies: Iterable[str]) -> bool:
+    """Whether one policy of an account lists what it allows, which limits nothing because another allows everything."""
+    documents = [parse_policy(text, PolicyKind.ACCOUNT) for text in account_policies]
+    narrow = [document for document in documents if not any(map(_allows_everything, document.statements))]
+    has_allow_list = any(_allows_ordinary_action(statement) for one in narrow for statement in one.statements)
+    return has_allow_list and len(narrow) < len(documents)
+
+
+def _allows_everything(statement: Statement) -> bool:
+    elements = (statement.actions, statement.resources)
+    is_general = all(element is not None and not element.negated and "*" in element.texts for element in elements)
+    return statement.effect is Effect.ALLOW and is_general and not statement.conditions
+
+
+def _allows_ordinary_action(statement: Statement) -> bool:
+    """DescribeDomain is not ordinary: ``*`` does not include it, so its Allow has an effect beside any other."""
+    return statement.effect is Effect.ALLOW and statement.actions != PolicyElementValues((DESCRIBE_DOMAIN_ACTION,))

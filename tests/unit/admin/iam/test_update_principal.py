@@ -57,6 +57,24 @@ def test_put_in_a_script_clears_nothing_until_the_advised_command_is_run(shell_w
     assert read_principal(shell_with_guardrail, "root")["policies"] == []
 
 
+@pytest.mark.parametrize("is_list_first", [True, False])
+def test_an_account_cannot_get_both_a_list_of_allowed_actions_and_an_allow_of_everything(
+    shell, tmp_path, is_list_first
+):
+    """Allows add up, so the list would limit nothing. ``make up`` installs a policy that allows everything."""
+    allow_list = write_policy(tmp_path / "list", ALLOW_ALL_STATEMENT | {"Action": "kms:Encrypt"})
+    everything = write_policy(tmp_path / "all", ALLOW_ALL_STATEMENT, GUARDRAIL)
+    first, second = (allow_list, everything) if is_list_first else (everything, allow_list)
+    shell.run_for_json("update", "root", "--add-policy", first)
+    assert shell.run_for_exit_status("update", "root", "--add-policy", second) == ExitStatus.REFUSED
+    assert shell.run_for_exit_status("put", "root", "--policy", first, "--policy", second) == ExitStatus.REFUSED
+    assert len(shell.run_for_json("show", "root")["policies"]) == 1
+    for statement in (GUARDRAIL, ALLOW_ALL_STATEMENT | {"Action": "keystead:DescribeDomain"}):
+        shell.run_for_json("update", "root", "--add-policy", write_policy(tmp_path / "effective", statement))
+    shell.run_for_json("update", "root", "--policy", second)
+    shell.run_for_json("put", "user/ada", "--policy", first, "--policy", second)
+
+
 @pytest.mark.parametrize("omitted", [None, "--policy", "--boundary", "--tag", "--default-key"])
 def test_put_replaces_what_it_is_given_and_asks_only_about_the_rest(shell, tmp_path, omitted):
     def put(statement, word, omitted=None):
