@@ -19,10 +19,8 @@ PAGE = "production.md"
 def create_host(site: Site) -> Machine:
     """Return a machine after the first step, which its image has taken."""
     assert pages.read_commands(PAGE, "1. Install") == ["deploy/systemd/install"]
-    site.share_directories("/mnt/backup")
-    host = site.create_machine("keys")
-    host.run("mkdir /mnt/archive")
-    return host
+    site.share_directories("/mnt/backup", "/mnt/archive")
+    return site.create_machine("keys")
 
 
 def list_missing(printed: str) -> list[str]:

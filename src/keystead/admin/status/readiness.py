@@ -1,15 +1,18 @@
 """Lists what a production host still lacks. None of this keeps keys from being used, so only ``--check`` fails."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from keystead.admin.backup.common.advice import suggest_proved_backup
+from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.changes import disk_encryption, operator_keys
+from keystead.admin.provision.setup.archive_directories import list_archive_directories
 from keystead.admin.status.weak_trust import find_weak_trust
-from keystead.errors import OperatorError
-from keystead.host import compose, service_names
+from keystead.errors import OperatorError, PeerUnavailable
+from keystead.host import compose, service_names, volumes
 from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
@@ -35,6 +38,10 @@ def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: boo
     if command := _suggest_archiving(configuration, root):
         what = "there is no audit archive, so the audit trails fill this disk and are lost with it"
         yield Finding("production-audit-archive", Severity.MISSING, what, command)
+    elif archives := _list_archives_if_all_on_host(data, configuration):
+        what = f"the audit archive {archives[0]} is on the data's disk or in memory, so it is lost with the trails"
+        step = f"copy its files to another disk or a share, with their owners, and mount that at {archives[0]}"
+        yield Finding("production-archive-on-host", Severity.MISSING, what, step)
     yield from find_lax_modules(data, configuration)
     yield from find_weak_trust(configuration)
     yield from _find_operator_keys(data, root)
@@ -49,6 +56,17 @@ def _suggest_archiving(configuration: Path, root: Path) -> str:
         modules = service_names.read_module_list(production.STATE_DIRECTORY)
         return format_compose_command("restart", service_names.AUTHENTICATION_SERVICE, *modules)
     return ""
+
+
+def _list_archives_if_all_on_host(data: Path, configuration: Path) -> list[Path]:
+    """Return the archives, unless one may outlast the data's disk. The archiver reports those that are unusable."""
+    with suppress(OSError, OperatorError, PeerUnavailable):
+        (archiver,) = production.load_configurations(configuration, [service_names.AUDIT_ARCHIVER_SERVICE]).values()
+        archives = list_archive_directories(archiver.destinations, configuration.parents[1])
+        on_host = [archive for archive in archives if call_in_time(volumes.is_lost_with, archive, data)]
+        if len(on_host) == len(archiver.destinations):
+            return on_host
+    return []
 
 
 def find_lax_modules(data: Path, configuration: Path) -> Iterator[Finding]:

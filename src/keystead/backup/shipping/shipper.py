@@ -614,10 +614,15 @@ async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:
     A call to a network file system can hang forever. With ``asyncio.to_thread``, a hung call would keep the process
     from exiting.
     """
+    return await asyncio.wrap_future(start_in_thread(function, *arguments))
+
+
+def start_in_thread(function: Callable[..., T], *arguments: object) -> Future[T]:
+    """Like ``run_in_thread``, for a caller that is no coroutine."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
     threading.Thread(target=_run_and_set_future, args=(future, partial(function, *arguments)), daemon=True).start()
-    return await asyncio.wrap_future(future)
+    return future
 
 
 def _run_and_set_future(future: Future[T], call: Callable[[], T]) -> None:

@@ -416,6 +416,8 @@ def skip_production_steps() -> Iterator[Finding]:
     ):
         endpoint = Endpoint("http://localhost", "eu-central-1", isolation=SEPARATE_USERS_ISOLATION)
         yield from readiness.find_missing_items(DATA, endpoint, has_proved_backup=False)
+        with supply(readiness, _suggest_archiving="", _list_archives_if_all_on_host=["DIRECTORY"]):
+            yield from readiness.find_missing_items(DATA, endpoint, has_proved_backup=True)
 
 
 @occurs_in(COMPOSE)

@@ -1,10 +1,9 @@
 """Keeps a backup target that hangs from stopping a command."""
 
-import asyncio
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from keystead.backup.shipping.shipper import run_in_thread
+from keystead.backup.shipping.shipper import start_in_thread
 from keystead.errors import PeerUnavailable
 
 T = TypeVar("T")
@@ -15,7 +14,6 @@ READ_TIMEOUT_SECONDS: Final = 10.0
 def call_in_time(read: Callable[..., T], *arguments: object) -> T:
     """Read from a target; raises OSError or PeerUnavailable, also if the file system hangs."""
     try:
-        reading = run_in_thread(read, *arguments)
-        return asyncio.run(asyncio.wait_for(reading, READ_TIMEOUT_SECONDS))
+        return start_in_thread(read, *arguments).result(READ_TIMEOUT_SECONDS)
     except TimeoutError:
         raise PeerUnavailable(f"no answer within {READ_TIMEOUT_SECONDS:.0f} seconds") from None

@@ -26,7 +26,7 @@ _SHARED_MODE_BITS: Final = stat.S_IRWXG | stat.S_ISVTX
 
 def check_directories(destinations: Iterable[str], root: Path) -> None:
     """Raise OperatorError for a directory that the archiver could not see."""
-    for directory in _list_directories(destinations, root):
+    for directory in list_archive_directories(destinations, root):
         systemd_units.quote_path(str(directory))
         if root == Path("/") and systemd_units.is_hidden_from_units(directory):
             raise UsageError(f"the archiver cannot see {directory}", "choose another directory, such as /mnt/archive")
@@ -35,7 +35,7 @@ def check_directories(destinations: Iterable[str], root: Path) -> None:
 def prepare_directories(destinations: Iterable[str], root: Path) -> None:
     """Create each directory, take over an empty one, or share that of another host's archiver."""
     archiver = production.describe_state_directory(service_names.AUDIT_ARCHIVER_SERVICE)
-    for directory in _list_directories(destinations, root):
+    for directory in list_archive_directories(destinations, root):
         if not directory.parent.is_dir() or volumes.find_missing_volume(directory) is not None:
             print_message(f"the audit trails stay on this disk until {archiver.user} can write to {directory}")
             continue
@@ -84,5 +84,6 @@ def _is_writable(status: os.stat_result, user: int, groups: set[int]) -> bool:
     return bool(status.st_mode & (stat.S_IWGRP if status.st_gid in groups else stat.S_IWOTH))
 
 
-def _list_directories(destinations: Iterable[str], root: Path) -> list[Path]:
+def list_archive_directories(destinations: Iterable[str], root: Path) -> list[Path]:
+    """Return the destinations that are neither buckets nor log collectors."""
     return [prepend_root_directory(root, Path(destination)) for destination in destinations if "://" not in destination]

@@ -288,7 +288,20 @@ def test_a_trial_keeps_its_events_and_roles(capsys: Capture) -> None:
     assert "keystead host add-service kmip" in capsys.readouterr().err
 
 
-def test_each_thing_that_a_host_lacks_goes_away_with_its_command(capsys: Capture) -> None:
+def test_an_audit_archive_counts_only_if_it_outlasts_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The modules delete the files that an archive has, so one in memory even loses records at a restart."""
+    host = Host().init("--audit-archive /archive")
+    assert f"mount that at {host.root / 'archive'}" in host.list_missing()["archive-on-host"]
+    with_bucket = Host("other").init("--audit-archive /archive --audit-archive s3://trails")
+    assert "archive-on-host" not in with_bucket.list_missing()
+    monkeypatch.setattr(volumes, "is_lost_with", lambda *_: False)  # another disk is mounted there
+    assert "archive-on-host" not in host.list_missing()
+
+
+def test_each_thing_that_a_host_lacks_goes_away_with_its_command(
+    capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(volumes, "is_lost_with", lambda *_: False)  # the archive is on another disk
     host = Host().init()
     assert "a copy of the disk can yield" in capsys.readouterr().err
     missing = host.list_missing()
