@@ -139,6 +139,15 @@ def list_unencrypted(directory: Path, system: Path = Path("/")) -> list[str]:
     return places
 
 
+def is_outside_encryption(path: Path, data: Path, system: Path = Path("/")) -> bool:
+    """Whether a data directory is on a visibly encrypted volume, while a path is neither on one nor in memory."""
+    mounts = _read_mounts(system)
+    mount = _find_mount(path, mounts)
+    if mount is None or mount.file_system in MEMORY_FILE_SYSTEMS or _is_path_encrypted(path, mounts, system):
+        return False
+    return data.is_dir() and _is_path_encrypted(data, mounts, system)
+
+
 def is_mounted_under_own_name(path: Path, system: Path = Path("/")) -> bool:
     """Whether a path is in a bind mount that keeps its directory's name. A container cannot see the whole source."""
     mount = _find_mount(path, _read_mounts(system))

@@ -50,6 +50,18 @@ def test_a_volume_is_encrypted_only_if_all_that_it_lies_on_is(system: Path, devi
     assert list_unencrypted(DATA, system) == ([] if device in {"luks", "lvm"} else [str(DATA)])
 
 
+def test_only_an_encrypted_data_directory_makes_other_disks_unfit_for_its_secrets(system: Path) -> None:
+    data, plain = system / "data", Path("/srv/restored")
+    mount(system, Path("/run"), "plain", "tmpfs")
+    data.mkdir()
+    assert not volumes.is_outside_encryption(plain, data, system)
+    mount(system, data, "luks")
+    assert volumes.is_outside_encryption(plain, data, system)
+    assert not volumes.is_outside_encryption(data / "incoming", data, system)
+    assert not volumes.is_outside_encryption(Path("/run/restored"), data, system)
+    assert not volumes.is_outside_encryption(plain, data / "absent", system), "this is no production host"
+
+
 def test_every_device_of_btrfs_counts(system: Path) -> None:
     mount(system, DATA, "luks", "btrfs")
     link(system / "sys/fs/btrfs/id/devices/luks", system / "sys/class/block/luks")

@@ -1,5 +1,6 @@
 """Lists what a production host still lacks. None of this keeps keys from being used, so only ``--check`` fails."""
 
+import shlex
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -9,6 +10,7 @@ from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.changes import disk_encryption, operator_keys
+from keystead.admin.provision.setup import root_key
 from keystead.admin.provision.setup.archive_directories import list_archive_directories
 from keystead.admin.status.weak_trust import find_weak_trust
 from keystead.errors import OperatorError, PeerUnavailable
@@ -17,6 +19,7 @@ from keystead.host.advice import format_command
 from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import format_compose_command
+from keystead.host.setup_record import read_setup_record
 
 
 def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: bool) -> Iterator[Finding]:
@@ -45,6 +48,7 @@ def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: boo
     yield from find_lax_modules(data, configuration)
     yield from find_weak_trust(configuration)
     yield from _find_operator_keys(data, root)
+    yield from _find_root_access_keys(data)
 
 
 def _suggest_archiving(configuration: Path, root: Path) -> str:
@@ -97,3 +101,16 @@ def _find_operator_keys(data: Path, root: Path) -> Iterator[Finding]:
             "copy it to another computer, run sha256sum on the copy, and let this command test the copy before it "
             f"deletes the key: {removing}",
         )
+
+
+def _find_root_access_keys(data: Path) -> Iterator[Finding]:
+    """Yield the files that ``keystead init`` writes beside the operator's key, if they undo the disk's encryption."""
+    for directory in {Path(key).parent for key in read_setup_record(data).operator_keys}:
+        for file in root_key.list_files(directory):
+            if volumes.is_outside_encryption(file, data):
+                yield Finding(
+                    "production-root-access-key",
+                    Severity.MISSING,
+                    f"{file} is not on the encrypted volume, so a copy of its disk yields the root user's access key",
+                    f"copy it to a safe place, and run: shred --remove {shlex.quote(str(file))}",
+                )

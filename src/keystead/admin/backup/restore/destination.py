@@ -13,7 +13,8 @@ from keystead.backup.full.scratch import SCRATCH_PREFIX, Scratch, create_tempora
 from keystead.backup.state import copy_mark
 from keystead.backup.state.restored_version import record_restored_version
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
-from keystead.host import restore_marker
+from keystead.host import compose, restore_marker, volumes
+from keystead.host.config import production
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     INSTALLATION_FILE,
@@ -32,6 +33,7 @@ from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.keys import held_keys
 
 _PUBLIC_FILE_MODE: Final = 0o644
+_MEMORY_DIRECTORY: Final = Path("/run")
 
 
 @contextmanager
@@ -39,6 +41,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
     """Yield an empty directory to restore into, which becomes ``data`` if the block succeeds; raises OperatorError."""
     try:
         _require_empty(data)
+        _require_encrypted_place(data)
         data.parent.mkdir(parents=True, exist_ok=True)
         parent = restore_marker.find_work_directory(data)
         if parent == data:
@@ -91,6 +94,17 @@ def _require_empty(data: Path) -> None:
     ignored = (SCRATCH_PREFIX, restore_marker.MARKER_FILE, LOST_AND_FOUND_DIRECTORY)
     if not data.is_dir() or not all(path.name.startswith(ignored) for path in data.iterdir()):
         raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
+
+
+def _require_encrypted_place(data: Path) -> None:
+    """Keep a host from copying its secrets off its encrypted volume. Under Compose, no other place may be in reach."""
+    state = production.STATE_DIRECTORY
+    if volumes.is_outside_encryption(data, state) and not compose.has_shipped_file():
+        raise ForbiddenError(
+            f"{data} is not on an encrypted volume like {state}, so a copy of its disk would yield the secrets",
+            f"to look at the result, give --data {_MEMORY_DIRECTORY / data.name}, which is in memory. "
+            f"To set up this host with it, give --data {state / production.INSTALL_STAGING_DIRECTORY}",
+        )
 
 
 def _move_entries(source: Path, data: Path) -> None:

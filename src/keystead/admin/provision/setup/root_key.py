@@ -67,3 +67,9 @@ def choose_file(directory: Path, key: endpoint.RootCredentials) -> Path:
     usual = directory / DEFAULT_FILE_NAME
     is_free = not usual.exists() or (usual.is_file() and usual.read_bytes() == format_credentials_file(key))
     return usual if is_free else directory / f"{DEFAULT_FILE_NAME}-{key.access_key_id}"
+
+
+def list_files(directory: Path) -> list[Path]:
+    """Return the files in a directory that ``choose_file`` may have chosen."""
+    named = [*directory.glob(DEFAULT_FILE_NAME), *directory.glob(f"{DEFAULT_FILE_NAME}-AKIA*")]
+    return [file for file in named if file.is_file()]

@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.backup.restore import destination
 from keystead.cli.app import run_cli
-from keystead.host import restore_marker
+from keystead.host import restore_marker, volumes
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.simulators import backup_host
@@ -71,3 +72,16 @@ def test_a_directory_with_only_lost_and_found_is_filled(site):
     Path("new/lost+found").mkdir(parents=True)
     site.restore("--data", "new")
     assert Path("new/lost+found").is_dir()
+
+
+@pytest.mark.usefixtures("host")
+def test_a_host_with_an_encrypted_volume_restores_nothing_onto_its_system_disk(site, monkeypatch, capsys):
+    memory = Path("memory").absolute()
+    monkeypatch.setattr(destination, "_MEMORY_DIRECTORY", memory)
+    monkeypatch.setattr(volumes, "is_outside_encryption", lambda path, _: not path.is_relative_to(memory))
+    restoring = ["restore", "--from", "target", "--recovery-key", "recovery.key", "--data", "scratch"]
+    assert run_cli(restoring) == ExitStatus.REFUSED
+    assert not Path("scratch").exists()
+    assert f"--data {memory / 'scratch'}," in capsys.readouterr().err
+    site.restore("--data", str(memory / "scratch"))
+    assert run_cli([*restoring, "--dry-run"]) == ExitStatus.DONE

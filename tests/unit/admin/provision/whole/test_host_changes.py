@@ -6,11 +6,13 @@ import os
 import re
 import shlex
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from keystead.admin.common.systemd_units import find_last_error
+from keystead.admin.provision.setup import root_key
 from keystead.admin.provision.setup.unapplied_options import OPTIONS_OF_THE_RUN
 from keystead.admin.status.readiness import find_missing_items
 from keystead.cli.app import build_cli, run_cli
@@ -19,7 +21,7 @@ from keystead.core.domain.state import Permission
 from keystead.host import volumes
 from keystead.host.config import production
 from keystead.host.data_directory import DataDirectory, Installation
-from keystead.host.endpoint import build_client_environment, read_endpoint_file
+from keystead.host.endpoint import RootCredentials, build_client_environment, read_endpoint_file, write_credentials
 from keystead.host.listener import load_tls_context
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
@@ -314,6 +316,17 @@ def test_each_thing_that_a_host_lacks_goes_away_with_its_command(
     assert (host.root / "archive").is_dir()
     assert host.run("host declare-encryption --withdraw") == 0
     assert list(host.list_missing()) == ["disk-encryption"]
+
+
+def test_the_root_access_key_must_leave_an_unencrypted_disk_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    host = Host()
+    write_credentials(host.incoming, RootCredentials("AKIAIOSFODNN7EXAMPLE", "the secret of the root user"))
+    root_key.mark_as_new(host.incoming)
+    assert "root-access-key" not in host.init().list_missing(), "the data is no better protected"
+    monkeypatch.setattr(volumes, "is_outside_encryption", lambda *_: True)
+    advice = host.list_missing()["root-access-key"]
+    subprocess.run(shlex.split(advice.partition("run: ")[2]), check=True)
+    assert "root-access-key" not in host.list_missing()
 
 
 def test_an_operator_key_is_deleted_only_if_its_copy_is_good(capsys: Capture) -> None:
