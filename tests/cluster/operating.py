@@ -93,14 +93,15 @@ def run_as_client(cluster: Cluster, *commands: str) -> str:
     return cluster.type(*read_section_commands("Connect a client"), *commands).splitlines()[-1]
 
 
-def encrypt(cluster: Cluster) -> None:
-    """Write the file ``sealed``, with a new key."""
+def encrypt(cluster: Cluster, *after: str) -> None:
+    """Write the file ``sealed``, with a new key. The commands ``after`` have its ID in ``$key``."""
     run_as_client(
         cluster,
         "key=$(aws kms create-key --query KeyMetadata.KeyId --output text)",
         f"printf '{PLAINTEXT}' > plain",
         "aws kms encrypt --key-id $key --plaintext fileb://plain --query CiphertextBlob --output text"
         " | base64 -d > sealed",
+        *after,
     )
 
 

@@ -321,7 +321,7 @@ def test_a_pod_assumes_a_role_and_all_services_work(cluster: Cluster) -> None:
     )
     with operating.running_bucket(cluster):
         install(cluster, " ".join(founding), f"--set {','.join(values)}", prepared=[CREATE_BUCKET_SECRET_COMMAND])
-        encrypt(cluster)
+        encrypt(cluster, "aws kms create-alias --alias-name alias/payments --target-key-id $key")
         (issuer,) = [line for line in typed if line.startswith("ISSUER=")]
         operating.run_as_client(cluster, issuer, *read_section_commands("Let pods assume roles"))
         (cluster.desk / "pod.json").write_text(json.dumps(make_decrypting_pod(section_of_tokens)))
