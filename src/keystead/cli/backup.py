@@ -178,7 +178,7 @@ def take_now(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption =
     """Take the next automatic full backup now, and wait until it is tested and stored."""
     from keystead.admin.backup.settings.setup import take_backup_now
 
-    _finish(take_backup_now(data, _DIALOG), as_json=as_json)
+    _finish(take_backup_now(data, _DIALOG, accepts_rollback=True), as_json=as_json)
 
 
 @app.command("list")

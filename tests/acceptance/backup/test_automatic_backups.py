@@ -557,6 +557,39 @@ def test_a_host_that_is_reverted_across_a_new_recovery_key_gives_no_stale_restor
 
 
 @pytest.mark.soak
+@only_sqlite("a snapshot of a single host includes its database")
+def test_an_incidents_commands_do_not_hide_that_a_revert_has_brought_back_an_operator(tmp_path: Path) -> None:
+    """An operator reverts a host after an intrusion, and goes on with the incident guide."""
+    data, new_key = tmp_path / "data", tmp_path / "new.key"
+    operator_key = data / "operator/operator_key"
+    request = ("domain", "request", "--data", data, "--sign-with", operator_key, "--yes")
+    with running_keystead(data) as service:
+        run("operator", "keygen", tmp_path / "leaver")
+        run(*request, "add-operator", "leaver", tmp_path / "leaver.pub", "--permission", "govern")
+        target, _ = set_up(service)
+    shutil.copytree(data, tmp_path / "snapshot", ignore=shutil.ignore_patterns("*.sock"))
+    with running_keystead(data):
+        run(*request, "remove-operator", "leaver")
+        run("backup", "now", "--data", data)
+    shutil.rmtree(data)
+    (tmp_path / "snapshot").rename(data)
+    stored = list_full_backups(target)
+    replace_recovery_key = ("backup", "recipient", "replace", "--recovery-key", new_key, "--data", data)
+    with running_keystead(data):
+        wait_until(lambda: "gone back in time" in str(read_status_json(data)["problems"]))
+        assert "gone back in time" in fail(ExitStatus.REFUSED, *replace_recovery_key)
+        trusted = ("operator", "leaver", read_report(data)["recipients"][0]["fingerprint"])
+        incident = [f"--exposed-at={time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime())}", f"--data={data}"]
+        incident += [f"--not-exposed={name}" for name in trusted]
+        refusal = fail(ExitStatus.REFUSED, "host", "replace-keys", *incident, "--key", operator_key, "--yes")
+        assert "gone back in time" in refusal
+        assert list_full_backups(target) == stored
+        run(*request, "remove-operator", "leaver")
+        run("backup", "now", "--data", data)
+        run(*replace_recovery_key)
+
+
+@pytest.mark.soak
 def test_a_restore_never_prefers_a_test_copy_to_the_original(tmp_path: Path) -> None:
     data, copy = tmp_path / "data", tmp_path / "copy"
     with running_keystead(data) as service:

@@ -29,6 +29,7 @@ from keystead.admin.backup.settings import (
 )
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
+from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
 from keystead.admin.backup.status.drill_status import DRILL_OPTIONS, choose_simplest_way
 from keystead.admin.common.monitoring import find_monitoring_address, query_first_process
 from keystead.backup.full import create
@@ -297,11 +298,14 @@ def _apply_options(options: SetupOptions, keys: WriterKeys, policy: BackupPolicy
     return keys, replace(policy, keep=options.keep or policy.keep)
 
 
-def take_backup_now(data: Path, dialog: Dialog) -> Result:
-    """Have the coordinator of each region take a full backup, and wait for it; raises OperatorError."""
+def take_backup_now(data: Path, dialog: Dialog, *, accepts_rollback: bool = False) -> Result:
+    """Have the coordinator of each region take a full backup, and wait for it; raises OperatorError.
+
+    The backup of a host that has gone back in time hides the target's newer data, so that needs ``accepts_rollback``.
+    """
 
     def order(region: Path, _builder: ResultBuilder) -> BackupEntry:
-        return order_backup(region, _require_working_backups(region), dialog)
+        return order_backup(region, _require_working_backups(region, accepts_rollback=accepts_rollback), dialog)
 
     with ResultBuilder(dialog) as builder:
         _back_up_regions([data, *regions.list_regions_with_backups(data)], order, None, builder)
@@ -309,10 +313,17 @@ def take_backup_now(data: Path, dialog: Dialog) -> Result:
     return builder.result
 
 
-def _require_working_backups(data: Path) -> BackupPolicy:
+def _require_working_backups(data: Path, *, accepts_rollback: bool = False) -> BackupPolicy:
     policy = require_policy(data)
     _require_running_coordinator(data)
     notices.require_current_settings(data)
+    with chdir(data):  # the absolute path may be too long for a socket
+        report = None if accepts_rollback else asyncio.run(read_continuous_backup_status())
+    if report is not None and report.host_rolled_back:
+        raise ForbiddenError(
+            "this host has gone back in time, and the backup that this command needs would hide the newer data",
+            f"follow {format_command('status', data=data)}, and repeat this command",
+        )
     return policy
 
 
