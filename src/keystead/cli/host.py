@@ -43,7 +43,7 @@ OPTION_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
     "Quotas": ("--request-quota", "--no-request-quota", "--most-keys"),
     "Audit and monitoring": ("--audit-", "--no-audit-", "--events", "--metrics-port"),
     "Object storage": ("--storage", "--weed", "--object-store"),
-    "Roles and identity providers": ("--identity", "--no-identity-", "--issuer-host"),
+    "Roles and identity providers": ("--identity", "--no-identity-", "--issuer-host", "--no-issuer-host"),
     "KMIP": ("--kmip",),
 }
 """The headings in the help of the commands that set up a host, with the prefixes of their options."""
@@ -477,6 +477,9 @@ def up(  # noqa: PLR0913, options of a command
         bool, typer.Option("--no-identity-name", help="Do not keep the identity service's names of the last start.")
     ] = False,
     issuer_host: IssuerHosts = None,
+    no_issuer_host: Annotated[  # noqa: ARG001
+        bool, typer.Option("--no-issuer-host", help="Do not keep the issuer hosts of the last start.")
+    ] = False,
     kmip: KmipOption = False,
     kmip_port: Annotated[
         int | None,
@@ -492,7 +495,8 @@ def up(  # noqa: PLR0913, options of a command
 ) -> None:
     """Run all of Keystead on this host, with as many processes as its cores can use.
 
-    A restart keeps the last TLS certificate, quotas, --audit-archive and --identity-name. Repeat all other options.
+    A restart keeps the last TLS certificate, quotas, --audit-archive, --identity-name and --issuer-host.
+    Repeat all other options.
     """
     from keystead.admin.provision.up import UpOptions, run_all_services
 

@@ -10,6 +10,7 @@ OPTIONS_BY_SWITCH: Final = {
     "--no-tls": ("--tls-cert", "--tls-key", "--tls-name"),
     "--no-audit-archive": ("--audit-archive",),
     "--no-identity-name": ("--identity-name",),
+    "--no-issuer-host": ("--issuer-host",),
     "--no-request-quota": ("--request-quota",),
 }
 """The options that ``keystead up`` keeps by default, each under the one that turns it off."""

@@ -2,6 +2,7 @@
 
 import shutil
 import tomllib
+from contextlib import closing
 from math import inf
 
 import pytest
@@ -11,6 +12,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import only_sqlite, run_keystead_command, running_keystead
 from tests.certificates import create_localhost_certificate
 from tests.questions import find_repetition
+from tests.simulators.identity_provider import IdentityProvider
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), only_sqlite("the directory is copied")]
 
@@ -51,6 +53,30 @@ def test_a_restart_keeps_the_certificate_the_archive_and_the_names(tmp_path):
             assert service.endpoint.startswith("http://")
         assert not read_setting(copy, "authentication", "archiver")
         assert not read_setting(copy, "identity", "names")
+
+
+def test_a_restart_goes_on_fetching_the_keys_of_identity_providers(tmp_path):
+    """Otherwise a key that a provider has withdrawn would stay valid for ever."""
+    data, certificate = tmp_path / "data", create_localhost_certificate(tmp_path)
+    trust = {"SSL_CERT_FILE": str(certificate[0])}
+
+    def count_changes_of_keys():
+        shown = run_keystead_command("audit", "show", "--operation", "fetch-keys", "--json", "--data", str(data))
+        return shown.stdout.count(" changed")
+
+    with closing(IdentityProvider(certificate)) as provider:
+        host = provider.url.removeprefix("https://")
+        with running_keystead(data, *IDENTITY, "--issuer-host", host, environment=trust):
+            registration = ("principal", "issuer", "put", host, "--audience", "keystead", "--data", str(data))
+            run_keystead_command(*registration).check_returncode()
+            wait_until(lambda: count_changes_of_keys() == 1)
+        provider.key = 2
+        with running_keystead(data, *IDENTITY, environment=trust):
+            wait_until(lambda: count_changes_of_keys() == 2)
+
+    for switches in (("--no-issuer-host",), ()):
+        with running_keystead(data, *IDENTITY, *switches):
+            assert not read_setting(data, "authentication", "fetcher")
 
 
 def test_a_restart_keeps_a_generated_certificate_and_refuses_what_would_not_apply(tmp_path):

@@ -28,6 +28,7 @@ _OPTIONS_BY_SETTING: Final = {
     "audit_archives": "--audit-archive",
     "audit_keep": "--audit-keep",
     "identity_names": "--identity-name",
+    "issuer_hosts": "--issuer-host",
     "request_quotas": "--request-quota",
     "most_keys": "--most-keys",
 }
@@ -42,6 +43,7 @@ def read_kept_settings(data: Path, given: Collection[str], *, has_identity_servi
         "--no-tls": _read_tls_settings(data),
         "--no-audit-archive": _read_archive_settings(data),
         "--no-identity-name": _read_identity_settings(data) if has_identity_service else {},
+        "--no-issuer-host": _read_fetcher_settings(data),
     }
     kept: dict[str, Any] = {}
     for switch, settings in settings_by_switch.items():
@@ -110,6 +112,12 @@ def _read_archive_settings(data: Path) -> dict[str, Any]:
 def _read_identity_settings(data: Path) -> dict[str, Any]:
     names = _read_configuration(data, service_names.IDENTITY_SERVICE).get("names")
     return {"identity_names": tuple(names)} if names else {}
+
+
+def _read_fetcher_settings(data: Path) -> dict[str, Any]:
+    last = [word.partition("=") for word in read_last_options(data)]
+    hosts = tuple(value for option, _, value in last if option == "--issuer-host")
+    return {"issuer_hosts": hosts} if hosts else {}
 
 
 def _read_configuration(data: Path, service: str) -> dict[str, Any]:
