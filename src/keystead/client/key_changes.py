@@ -39,6 +39,7 @@ from keystead.host.output_file import create_output_file, require_unused_path
 from keystead.host.questions import require_yes
 from keystead.host.small_files import read_small_stream
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.volumes import is_in_memory
 from keystead.identifiers import AccountId
 from keystead.primitives import owner_keys
 from keystead.primitives.digest import sha256
@@ -312,6 +313,11 @@ def suspend_key_by_exporting_it(
     """Suspend a key by moving the only copy of its encrypted key material to a file, after asking the user."""
     advice = "choose another file, because this one may be the only copy of a key"
     require_unused_path(file, advice)
+    if sys.platform == "linux" and is_in_memory(file.parent):
+        raise errors.ForbiddenError(
+            f"{file} would be in memory, so a restart of this computer would erase the only copy of the key",
+            "choose a file on a disk with --sealed-key",
+        )
     with connect(options) as client:
         key_id = resolve_key(client, key)
         _require_permission(client, key, key_id, "suspend")

@@ -14,6 +14,7 @@ import uuid
 from base64 import b64decode, b64encode
 from contextlib import suppress
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import psutil
 import pytest
@@ -195,6 +196,14 @@ def test_a_key_is_suspended_to_a_file_and_reinstated(shell: Shell, client, name:
     assert shell.read_json("key", "list", name)[0]["state"] == "Suspended"
     shell.run("key", "reinstate", name, "--sealed-key", "sealed")
     assert decrypt(client, message) == b"plans"
+
+
+def test_a_key_is_not_suspended_to_a_file_that_a_restart_erases(shell: Shell, client, name: str) -> None:
+    shell.run("key", "allow", name, "suspend")
+    with TemporaryDirectory(dir="/dev/shm") as memory:
+        suspend = ("key", "suspend", name, "--sealed-key", f"{memory}/sealed", "--yes")
+        assert "in memory" in shell.run(*suspend, status=ExitStatus.REFUSED)
+    assert get_metadata(client, name)["KeyState"] == "Enabled"
 
 
 def test_a_key_is_suspended_with_a_key_pair_and_reinstated(shell: Shell, client, name: str, monkeypatch) -> None:
