@@ -129,6 +129,22 @@ def test_transcripts_about_keys_print_what_they_show(
     run_transcript(read_transcript_steps(document, without=ERASURE_HEADING), folder)
 
 
+@pytest.mark.parametrize(
+    ("page", "file"),
+    [
+        ("keys-with-signers.md", "signer.json"),
+        ("suspend-a-key.md", "owner.pem"),
+        ("suspend-a-key.md", "sealed-key"),
+        ("disaster-recovery.md", "passphrase"),
+    ],
+)
+def test_a_repeated_step_does_not_overwrite_the_only_copy_of_a_secret(page: str, file: str, tmp_path: Path) -> None:
+    command = next(command for command, _ in read_transcript_steps(f"docs/how-to/{page}") if file in command)
+    (tmp_path / file).write_text("the only copy")
+    run_in_one_shell([f"aws() {{ :; }}; {command} || true"], tmp_path)
+    assert (tmp_path / file).read_text() == "the only copy"
+
+
 @pytest.mark.xdist_group("storage")
 def test_transcripts_about_objects_print_what_they_show(storage: Service, folder: Path) -> None:
     """With the AWS CLI, rclone and s3cmd."""
