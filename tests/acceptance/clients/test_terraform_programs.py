@@ -23,6 +23,7 @@ from tests.acceptance.service import (
     running_keystead,
     send_raw_request,
 )
+from tests.hosts.pages import read_blocks
 
 pytestmark = [
     pytest.mark.soak,
@@ -207,3 +208,15 @@ def test_an_object_with_aes256_can_be_changed(program: Program, keys: Keys) -> N
     applied = program.run(configuration, *[f"apply -auto-approve -var content={text}" for text in ("old", "new")])
     assert applied.returncode == 0, applied.stderr
     assert keys.service.create_s3_client().get_object(Bucket="state", Key=name)["Body"].read() == b"new"
+
+
+def test_the_guide_to_opentofu_leaves_no_secret_in_a_state_or_plan(service: Service, tmp_path: Path) -> None:
+    (example,) = read_blocks("clients.md", "OpenTofu state encryption")
+    key = send_raw_request(service.endpoint, service.environment, "TrentService.CreateKey", {})["KeyMetadata"]
+    configuration = re.sub(r'arn:aws:kms:[^"]*', key["Arn"], example)
+    configuration += '\nresource "terraform_data" "password" { input = "a secret" }\n'
+    ended = Program("tofu", service, tmp_path).run(configuration, "apply -auto-approve", "plan -out saved")
+    assert ended.returncode == 0, ended.stderr
+    for name in ("terraform.tfstate", "saved"):
+        (file,) = tmp_path.glob(f"*/{name}")
+        assert b'"encrypted_data"' in file.read_bytes()
