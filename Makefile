@@ -21,7 +21,7 @@ JOB_PROGRAMS := .venv-jobs
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet install
 INSTALL_CONDA_PACKAGES = $(BIN)/python -m tools.install_conda_packages --replace $(@D) $$(cat $<)
 NPM = PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" npm --ignore-scripts --no-audit --no-fund --loglevel=error
-LOCK := uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header --no-emit-index-url --no-annotate
+LOCK := uv pip compile --quiet --universal --python-version $(file < .python-version) --generate-hashes --no-header --no-emit-index-url --no-annotate
 BIOME = $(NPM) --prefix tools/biome exec --no -- biome
 # A restarted worker would retry the test that crashed it.
 PYTEST = $(BIN)/python -m pytest -q --dist loadgroup --no-loadscope-reorder --max-worker-restart=0
@@ -123,7 +123,7 @@ lock: $(PROGRAMS)/.installed ## resolve the newest allowed dependencies and writ
 	$(LOCK) --upgrade --group containers -c requirements/dev.lock -o requirements/containers.lock
 	$(LOCK) --upgrade --group patroni -c requirements/dev.lock -o requirements/patroni.lock
 	$(LOCK) --upgrade --group clients -o requirements/clients.lock
-	printf "c7n\nrpds-py<2026.10\n" | $(LOCK) --upgrade - -o requirements/custodian.lock
+	echo c7n | $(LOCK) --upgrade - -o requirements/custodian.lock
 	printf "aws-encryption-sdk-cli\nsix\n" | $(LOCK) --upgrade - -o requirements/peers.lock
 	$(LOCK) --upgrade --group docs -o requirements/docs.lock
 	cd tests/clients && $(NPM) update --package-lock-only --omit-lockfile-registry-resolved

@@ -72,7 +72,7 @@ def measure(options: Options) -> list[Figure]:
                     options.seconds,
                     find_processes(service),
                 )
-            ratio = median(map(truediv, mine.rates, other.rates))
+            ratio = median(map(truediv, mine.rates, other.rates, strict=True))
             for name, results in measured.items():
                 beside = (ratio, comparison.goal) if results is mine else (None, "")
                 figures += results.make_figures(name, *beside)

@@ -66,7 +66,7 @@ def _measure_with_quota(options: Options, label: str, rate: float, goal: str = "
     figures = [Figure(name=f"CreateUser or DeleteUser {label}", value=median(change_seconds) * 1000, unit="ms")]
     for connections in (1, CONNECTION_COUNT):
         idle, changed = p99[connections, False], p99[connections, True]
-        name, ratio = f"Encrypt on {connections} connections, p99", median(map(truediv, changed, idle))
+        name, ratio = f"Encrypt on {connections} connections, p99", median(map(truediv, changed, idle, strict=True))
         figures.append(Figure(name=name, value=median(idle), unit="ms"))
         figures.append(
             Figure(name=f"{name}, changes {label}", value=median(changed), unit="ms", ratio=ratio, goal=goal)

@@ -62,7 +62,7 @@ def measure(options: Options) -> list[Figure]:
                 spent[name].append(sum(processor.read_microseconds().values()) / measured.requests)
     figures = []
     for name, case in loads.items():
-        ratio = median(map(truediv, spent[name], spent[case.baseline]))
+        ratio = median(map(truediv, spent[name], spent[case.baseline], strict=True))
         figures.append(Figure(name=name, value=median(rates[name]), unit="req/s"))
         figures.append(
             Figure(name=f"{name}, CPU time", value=median(spent[name]), unit="us/request", ratio=ratio, goal=case.goal)

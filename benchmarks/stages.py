@@ -182,7 +182,7 @@ class Installation:
         await self._pool.wait_until_ready()
         return running
 
-    def connect_client(self) -> "HttpClient":
+    def connect_client(self) -> HttpClient:
         """Return a client with its own connection."""
         return HttpClient(Connection(self._common))
 

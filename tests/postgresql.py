@@ -70,7 +70,7 @@ class PostgresqlServer:
         ).strip()
 
     @contextmanager
-    def run_standby(self, *settings: str, source: str = "", name: str = "standby") -> Iterator["PostgresqlServer"]:
+    def run_standby(self, *settings: str, source: str = "", name: str = "standby") -> Iterator[PostgresqlServer]:
         """Run a standby of this server within the block, which reaches it at the address ``source`` if there is one."""
         standby = PostgresqlServer(_create_directory("keystead-standby-", self.directory.parent))
         primary = f"host={source or self.directory} user=keystead application_name={name}"
@@ -94,7 +94,7 @@ class PostgresqlServer:
                 receiver.kill()
 
     @contextmanager
-    def run_subscriber(self, database: str) -> Iterator["PostgresqlServer"]:
+    def run_subscriber(self, database: str) -> Iterator[PostgresqlServer]:
         """Run a server whose subscription ``reports`` follows a database of this one. Needs ``wal_level=logical``."""
         self.query("CREATE PUBLICATION nothing", database)
         source = f"host={self.directory} user=keystead dbname={database}"

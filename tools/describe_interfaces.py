@@ -90,7 +90,6 @@ def _list_commands(command: Any, path: str) -> Entries:  # noqa: ANN401 - Typer'
 
 
 def _describe_parameter(parameter: Mapping[str, Any]) -> Facts:
-    kind = parameter["type"]
     types = ["flag" if parameter.get("is_flag") else "value"]
     if parameter["multiple"] or parameter["nargs"] != 1:
         types.append("several")
@@ -102,9 +101,9 @@ def _describe_parameter(parameter: Mapping[str, Any]) -> Facts:
         "required": parameter["required"] or None,
         "default": None if default is None else str(default),
         "environment": parameter["envvar"],
-        "enum": getattr(kind, "choices", None),
-        "minimum": getattr(kind, "min", None),
-        "maximum": getattr(kind, "max", None),
+        "enum": parameter["type_descriptor"].choices,
+        "minimum": parameter["min"],
+        "maximum": parameter["max"],
     }
     return {name: value for name, value in facts.items() if value is not None}
 

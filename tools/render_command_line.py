@@ -103,10 +103,9 @@ def _list_rows(command: Command) -> list[_Row]:
 
 def _build_row(parameter: Parameter) -> _Row:
     meaning = [_escape(parameter.help or "")]
-    if choices := getattr(parameter.type, "choices", ()):
+    if choices := parameter.type_descriptor.choices:
         meaning.append(f"One of {', '.join(f'`{choice}`' for choice in choices)}.")
-    minimum = getattr(parameter.type, "min", None)
-    maximum = getattr(parameter.type, "max", None)
+    minimum, maximum = parameter.min, parameter.max
     if minimum is not None:
         limits = f"Only {minimum}." if minimum == maximum else f"From {minimum} to {maximum}."
         meaning.append(f"At least {minimum}." if maximum is None else limits)

@@ -9,6 +9,7 @@ import psutil
 from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.acceptance.service import Service
+from tests.process_descriptors import open_process
 
 RESTART_TIMEOUT_SECONDS = 60.0
 
@@ -25,7 +26,7 @@ class Probe:
         """Whether a request succeeds now."""
         try:
             self._client.encrypt(KeyId=self._key, Plaintext=b"probe")
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             return False
         return True
 
@@ -45,7 +46,7 @@ def kill(victim: psutil.Process) -> float:
 
     Waits until all its descendants have ended too, because they may still serve requests until then.
     """
-    family = [os.pidfd_open(member.pid) for member in (victim, *victim.children(recursive=True))]
+    family = [open_process(member.pid) for member in (victim, *victim.children(recursive=True))]
     moment = time.monotonic()
     victim.kill()
     for member in family:
@@ -62,7 +63,7 @@ def wait_for_service_process(service: Service, name: str, other_than: int = 0) -
             found = service.find_process(name)
             if found.pid != other_than:
                 return found
-        except (AssertionError, psutil.NoSuchProcess):
+        except AssertionError, psutil.NoSuchProcess:
             pass
         assert time.monotonic() < limit, f"{name} was not started again\n{service.read_logs()}"
         threading.Event().wait(0.01)

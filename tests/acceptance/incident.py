@@ -59,7 +59,7 @@ class Ciphertexts(NamedTuple):
     of_new_key: bytes
 
     @classmethod
-    def create(cls, client: Any, old_key: str) -> "Ciphertexts":
+    def create(cls, client: Any, old_key: str) -> Ciphertexts:
         new_key = client.create_key()["KeyMetadata"]["KeyId"]
         return cls(*(client.encrypt(KeyId=key, Plaintext=b"secret")["CiphertextBlob"] for key in (old_key, new_key)))
 

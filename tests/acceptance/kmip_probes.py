@@ -44,6 +44,6 @@ def is_rejected(files: KmipClientFiles) -> bool:
             context.wrap_socket(connection, server_hostname=files.host).close()
         except ssl.SSLCertVerificationError:
             raise
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return True
     return False

@@ -35,7 +35,7 @@ def replay_kmip_request(service, client_directory, fields):
                 pinned, ssl.DER_cert_to_PEM_cert(client.socket.getpeercert(binary_form=True)).encode()
             )
             (result,) = client.send(item)
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return NOT_ADMITTED
     if result.reason is None:
         return describe_item(result.payload)

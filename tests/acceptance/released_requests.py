@@ -56,7 +56,7 @@ class Caller(NamedTuple):
             raise ServiceError(document["Error"][0]["Code"][0])
         return document.get(f"{operation}Result", [{}])[0] or {}
 
-    def assume_role(self, step: Recorded, issuers: Recorded) -> "Caller":
+    def assume_role(self, step: Recorded, issuers: Recorded) -> Caller:
         """Return the session of a role. A step that names an issuer presents a fresh token of that issuer."""
         fields = {name: value for name, value in step.items() if name not in {"issuer", "claims"}}
         if "issuer" in step:

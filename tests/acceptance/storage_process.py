@@ -61,7 +61,7 @@ class StorageProcess:
         while True:
             try:
                 client.list_buckets()
-            except (BotoCoreError, ClientError):
+            except BotoCoreError, ClientError:
                 if self._process.poll() is not None or time.monotonic() > deadline:
                     raise AssertionError(f"the storage service did not start:\n{log.read_text()}") from None
                 Event().wait(0.1)

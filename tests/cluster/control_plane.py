@@ -13,14 +13,13 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPSConnection
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from cryptography import x509
 
 from tests.acceptance.service import REPOSITORY
 from tests.certificates import LOCALHOST, create_localhost_certificate
 
-T = TypeVar("T")
 KubeObject = dict[str, Any]
 PROGRAM_DIRECTORY = REPOSITORY / ".venv-kubernetes" / "bin"
 """``make kubernetes`` installs them."""
@@ -39,7 +38,7 @@ def find_program(name: str) -> Path:
     return PROGRAM_DIRECTORY / name
 
 
-def poll_until(found: Callable[[], T], what: str) -> T:
+def poll_until[T](found: Callable[[], T], what: str) -> T:
     """Poll until a function returns a true result, and return that result."""
     limit = time.monotonic() + TIMEOUT_SECONDS
     while not (result := found()):

@@ -31,6 +31,7 @@ from typing import NamedTuple, NoReturn
 _MAX_REQUEST_BYTES = 1 << 18
 _MAX_DESCRIPTORS = 64
 _PR_SET_PDEATHSIG = 1
+_SYS_PIDFD_OPEN = 434
 _LIBC = ctypes.CDLL(None)
 _PRELOADED_PACKAGES = ("keystead.cli", "keystead.bootstrap", "keystead.admin", "keystead.client")
 
@@ -129,7 +130,7 @@ def _start_fork(client: socket.socket, main: Callable[[], int]) -> Fork:
         _run(main)
     for descriptor in received:
         os.close(descriptor)
-    return Fork(pid, os.pidfd_open(pid), client)
+    return Fork(pid, _LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0), client)
 
 
 def _adjust_time() -> None:

@@ -64,7 +64,7 @@ def _reencode(number, encoded):
     decode, encode = _FORMATS[number]
     try:
         value = decode(encoded)
-    except (FormatError, RecordError):
+    except FormatError, RecordError:
         return None
     return encode(value)
 

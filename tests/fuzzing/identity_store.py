@@ -150,7 +150,7 @@ def check_signed_claims(data):
     now = DEFAULT_TIME_MS + 1_000 * next(_seconds)  # within every request quota
     try:
         token = make_signed_token({"iss": _URL, "aud": "keys", "exp": now // 1_000 + 60, **json.loads(data)})
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return
     form = {"RoleArn": f"arn:aws:iam::{ACCOUNT}:role/ci", "RoleSessionName": "ci", "WebIdentityToken": token}
     _send("sts", f"Action=AssumeRoleWithWebIdentity&{urlencode(form)}", now, is_signed=False)

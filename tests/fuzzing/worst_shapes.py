@@ -224,7 +224,7 @@ _CLAIMS = _list_json_shapes(b'{"iss":"i","aud":"a","sub":"s","exp":9,"groups":',
 def _read_token(claims):
     try:
         token = make_signed_token(json.loads(claims))
-    except (RecursionError, ValueError):  # the parser fails before it looks at the signature
+    except RecursionError, ValueError:  # the parser fails before it looks at the signature
         token = f"e30.{urlsafe_b64encode(claims).decode().rstrip('=')}."
     verify_token(token, [_ISSUER], 0)
 

@@ -44,7 +44,7 @@ _PARENT_THREAD = ThreadPoolExecutor(1)
 class Disk:
     """A machine's files: an overlay directory on top of a base disk, which must not change anymore."""
 
-    def __init__(self, folder: Path, base: "Disk | None" = None, system: Path | None = None) -> None:
+    def __init__(self, folder: Path, base: Disk | None = None, system: Path | None = None) -> None:
         """Use a directory, which may contain files from an earlier use.
 
         Without a base, the disk starts from the root file system in ``system``, or else from a minimal one.
@@ -331,7 +331,7 @@ class Machine:
         """Add lines to the top of a file, where settings belong to no table."""
         self.run(f"cat > {shlex.quote(path)}", f"{lines}\n".encode() + self.read(path))
 
-    def copy(self, path: str, to: "Machine") -> None:
+    def copy(self, path: str, to: Machine) -> None:
         """Copy a file into ``/root`` of another machine."""
         to.write(Path(path).name, self.read(path), 0o600)
 

@@ -52,7 +52,7 @@ class Writer:
                     del self._allowed[key][:-1]
                     self._versions += versions
                     acknowledged.release()
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             if not cut.is_set():
                 raise
 

@@ -216,7 +216,9 @@ def test_no_key_is_left_in_memory(domain: ModuleDomain) -> None:
     assert all(key.startswith(MARK) for key in data_keys), "secrets of the module can be recognised"
     used = list(zip(*_list_used_keys_and_nonces(answers), strict=True))
     needles = {"a marked key": MARK, "a marked key in base64": base64.b64encode(MARK[:6])}
-    needles |= {f"derived key {number}": key for number, key in enumerate(map(_derive_message_key, *used))}
+    needles |= {
+        f"derived key {number}": key for number, key in enumerate(map(_derive_message_key, *used, strict=False))
+    }
     first = [_compute_secret(number) for number in range(1, 2 * KEY_COUNT)]
     assert set(used[0]) < set(first)
     for number, key in enumerate(first, 1):

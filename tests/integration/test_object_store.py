@@ -46,7 +46,7 @@ def send_anonymous_request(port: int, method: str, path: str, context: ssl.SSLCo
         connection.request(method, path, b"written by a stranger" if method == "PUT" else None)
         received = connection.getresponse()
         return received.status, received.read()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return 0, b""
     finally:
         connection.close()

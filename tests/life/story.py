@@ -73,7 +73,7 @@ def run_story(layout: Layout, *further_steps: Callable[[], None]) -> None:
     assert not questions.wrong_answers, "\n".join(questions.wrong_answers)
 
 
-def _check(layout: Layout, clients: "_Clients", questions: Questions, step: str) -> None:
+def _check(layout: Layout, clients: _Clients, questions: Questions, step: str) -> None:
     is_whole = step != layout.lose_first_host.__name__
     questions.begin_step(step, is_whole=is_whole)
     terminals = layout.list_operator_terminals()

@@ -2,12 +2,10 @@
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar
-
-State = TypeVar("State", bound=Hashable)
+from typing import Protocol
 
 
-class Model(Protocol[State]):
+class Model[State: Hashable](Protocol):
     """A model: actions on states, as pure functions."""
 
     def make_initial_state(self) -> State:
@@ -34,7 +32,7 @@ class TooManyStates(AssertionError):
 
 
 @dataclass(frozen=True)
-class StateSpace(Generic[State]):
+class StateSpace[State: Hashable]:
     """All reachable states, each with its predecessor and the action between them."""
 
     reached: dict[State, tuple[State, str] | None]
@@ -52,7 +50,7 @@ class StateSpace(Generic[State]):
         return frozenset(step[1].split(" ", 1)[0] for step in self.reached.values() if step is not None)
 
 
-def explore(
+def explore[State: Hashable](
     model: Model[State], limit: int, canonical: Callable[[State], State] = lambda state: state
 ) -> StateSpace[State]:
     """Return all reachable states; raises InvariantViolation, or TooManyStates beyond ``limit``.
@@ -78,7 +76,9 @@ def explore(
     return explored
 
 
-def find_stuck_state(model: Model[State], explored: StateSpace[State], done: Callable[[State], bool]) -> State | None:
+def find_stuck_state[State: Hashable](
+    model: Model[State], explored: StateSpace[State], done: Callable[[State], bool]
+) -> State | None:
     """Return a reachable state from which no ``done`` state can be reached, or None."""
     before: dict[State, list[State]] = {}
     for state in explored.reached:

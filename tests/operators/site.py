@@ -63,7 +63,7 @@ class Hsm:
         labels = self.folder.glob("tokens/*/token.object")
         return next(file.parent for file in labels if _MODULE_TOKEN.encode() in file.read_bytes())
 
-    def copy_to(self, folder: Path, module_token: Path) -> "Hsm":
+    def copy_to(self, folder: Path, module_token: Path) -> Hsm:
         """Return a new HSM with the present key store, and with this backup of the modules' token."""
         folder.mkdir()
         make_tokens(folder)

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable
 from functools import cache
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from hypothesis import given
@@ -47,7 +47,6 @@ from tests.simulators.loop import simulate
 from tests.simulators.network import SimNetwork
 from tests.simulators.simulated_host import SeededRandomness, SimProcess
 
-T = TypeVar("T")
 KEY = OperatorKey.generate(SeededRandomness(1, "front end"), "front end")
 FRONT_END = Operator.from_public_key("front-end", KEY.public_key, frozenset({Permission.SERVE}))
 OTHER_KEY = OperatorKey.generate(SeededRandomness(2, "coordinator"), "coordinator")

@@ -51,7 +51,7 @@ class FrontDoor:
         return answer.status, dict(answer.headers), json.decode(answer.body) if answer.body else {}
 
 
-def _fail_request(answered: "asyncio.Future[Response]") -> None:
+def _fail_request(answered: asyncio.Future[Response]) -> None:
     """Fail a client's request because the front end died."""
     if not answered.done():
         answered.set_exception(NoAnswer())

@@ -68,7 +68,7 @@ class ArchivedModule:
         handler.on_channel_open(channel)
         return channel
 
-    async def listen(self, address: str, accept: Callable[[], ChannelHandler]) -> "ArchivedModule":
+    async def listen(self, address: str, accept: Callable[[], ChannelHandler]) -> ArchivedModule:
         """Fail, because the archiver never listens."""
         raise AssertionError(address, accept)
 

@@ -154,7 +154,7 @@ class Attacker:
         if secret not in self.sealing and any(secret):
             try:
                 self.sealing[secret] = RecipientKey.from_secret(Secret.from_buffer(bytearray(secret)))
-            except (Refusal, ValueError):
+            except Refusal, ValueError:
                 return
 
     def _try_open(

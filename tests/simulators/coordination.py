@@ -5,7 +5,6 @@ Each durable write of a coordinator is a numbered step; ``fatal`` ends its proce
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from keystead.core.domain.change_request import AddDomainKey, DomainChange
 from keystead.core.domain.installation import (
@@ -38,13 +37,11 @@ from tests.simulators.modules import ModuleDomain
 from tests.simulators.network import SimNetwork
 from tests.simulators.simulated_host import MemoryDisk, SeededRandomness, SimProcess
 
-T = TypeVar("T")
-
 
 class KillableRepositories(TokenRepository, WriteFenceForDomainKeys):
     """The repositories as one coordinator sees them: each write takes time and may kill the process."""
 
-    def __init__(self, world: "CoordinationWorld", process: SimProcess) -> None:
+    def __init__(self, world: CoordinationWorld, process: SimProcess) -> None:
         self._world = world
         self._tokens = world.tokens
         self._process = process
@@ -248,7 +245,7 @@ class CoordinationWorld:
         ]
 
 
-def run_coordination_scenario(
+def run_coordination_scenario[T](
     scenario: Callable[[CoordinationWorld], Awaitable[T]],
     seed: int = 1,
     modules: int = 2,

@@ -66,7 +66,7 @@ class DirectDevice(Channel):
 class DeviceHost(ModuleHost):
     """A host whose module has a device, unless the domain says otherwise."""
 
-    domain: "DeviceDomain"
+    domain: DeviceDomain
 
     def open_root_slot(self) -> RootSlot:
         """Return the root slot in the module's device."""

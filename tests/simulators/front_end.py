@@ -3,13 +3,10 @@
 import asyncio
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 from keystead.core.protocols.sigv4.canonical import SignedRequest
 from keystead.errors import PeerUnavailable
 from keystead.transport.http.messages import HttpApplication, HttpRequest, HttpResponse, Responder, parse_header_names
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)

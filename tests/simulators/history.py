@@ -52,7 +52,7 @@ class Call:
     """When the client received the response; infinite if it never did."""
     code: str = ""
     """The error code, if the call was rejected."""
-    answer: "CallResponse | None" = None
+    answer: CallResponse | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,10 +7,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, TypeVar, TypeVarTuple
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
+from typing import Any
 
 
 class Deadlock(RuntimeError):
@@ -38,7 +35,7 @@ current_process: ContextVar[ProcessState | None] = ContextVar("fate", default=No
 class _NoSelector:
     """Advances virtual time instead of waiting for I/O."""
 
-    def __init__(self, loop: "SimLoop") -> None:
+    def __init__(self, loop: SimLoop) -> None:
         self._loop = loop
 
     def select(self, timeout: float | None) -> list[object]:
@@ -50,7 +47,7 @@ class _NoSelector:
 class _SimFuture(asyncio.Future[Any]):
     """A future hashed by a number, so that sets of futures have the same order in every run."""
 
-    def __init__(self, number: int, loop: "SimLoop") -> None:
+    def __init__(self, number: int, loop: SimLoop) -> None:
         super().__init__(loop=loop)
         self._number = number
 
@@ -110,7 +107,7 @@ class SimLoop(asyncio.BaseEventLoop):
         if self._now > self.horizon:
             raise HorizonPassed(f"{self.horizon} virtual seconds have passed")
 
-    def run_in_executor(self, executor: object, func: Callable[[*Ts], T], *args: *Ts) -> "asyncio.Future[T]":
+    def run_in_executor[T, *Ts](self, executor: object, func: Callable[[*Ts], T], *args: *Ts) -> asyncio.Future[T]:
         """Run the function on the loop a little later, as if in a thread."""
         done: asyncio.Future[T] = self.create_future()
 
@@ -156,7 +153,7 @@ class SimLoop(asyncio.BaseEventLoop):
         """Do nothing: the loop never sleeps."""
 
 
-def simulate(main: Callable[[], Coroutine[Any, Any, T]], seed: int = 0, horizon: float = 3600.0) -> T:
+def simulate[T](main: Callable[[], Coroutine[Any, Any, T]], seed: int = 0, horizon: float = 3600.0) -> T:
     """Run a coroutine to its end in virtual time and return its result; cancel everything else."""
     loop = SimLoop(seed, horizon)
     try:
@@ -193,7 +190,7 @@ def _may_run(handle: asyncio.Handle) -> bool:
     return bool(process.alive and not process.paused)
 
 
-def _create_task(loop: SimLoop, coroutine: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:
+def _create_task[T](loop: SimLoop, coroutine: Coroutine[Any, Any, T], **options: Any) -> asyncio.Task[T]:
     """Create a task and have its process reference it, so that a dead process's tasks are never finalised."""
     task = _SimTask(loop.allocate_number(), coroutine, loop=loop, **options)
     context = options.get("context")

@@ -36,7 +36,7 @@ class RecordedEscrowChannel(Channel):
 class MemorySlotHost(ModuleHost):
     """A host whose module escrows its root secret with the other modules, and holds theirs."""
 
-    domain: "MemorySlotDomain"
+    domain: MemorySlotDomain
 
     def start(self) -> None:
         """Start the module. It has lost the secrets that it held in escrow, so the others deposit them again."""

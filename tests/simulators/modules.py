@@ -97,7 +97,7 @@ class LogLines:
 class PinnedDomains:
     """The domains of other regions that the modules' configuration pins."""
 
-    domain: "ModuleDomain"
+    domain: ModuleDomain
 
     def get_domain_state(self, region: Region) -> DomainState | None:
         """Return the newest state of the domain pinned for a region."""
@@ -118,7 +118,7 @@ def publish(disk: Disk, version: int, token: bytes, promises: Iterable[bytes]) -
 class ModuleHost:
     """The host of one module, with a disk that outlives the module."""
 
-    def __init__(self, name: str, domain: "ModuleDomain", seed: int) -> None:
+    def __init__(self, name: str, domain: ModuleDomain, seed: int) -> None:
         self.name = name
         self.domain = domain
         self.randomness = SeededRandomness(seed, name)
@@ -155,7 +155,7 @@ class ModuleHost:
         """Called by the module when it cannot continue."""
         self.halted += 1
 
-    def connect_operator(self) -> "OperatorPeer":
+    def connect_operator(self) -> OperatorPeer:
         """Connect to the module."""
         return OperatorPeer(ModuleHandler(self.module))
 
@@ -242,7 +242,7 @@ class ModuleDomain:
     """The modules of a domain and the operators who found it."""
 
     def __init__(
-        self, modules: int = 2, seed: int = 0, host: "type[ModuleHost]" = ModuleHost, region: Region = REGION
+        self, modules: int = 2, seed: int = 0, host: type[ModuleHost] = ModuleHost, region: Region = REGION
     ) -> None:
         self.clock = SettableClock()
         self.randomness = SeededRandomness(seed, "domain")
@@ -275,7 +275,7 @@ class ModuleDomain:
         """Names of modules that are founded as recovery members."""
         self.hosts = [host(f"module-{number + 1}", self, seed) for number in range(modules)]
 
-    def install_genesis(self) -> "ModuleDomain":
+    def install_genesis(self) -> ModuleDomain:
         """Install version 0 on every module."""
         officer = self.operators["officer"].id
         body = genesis.encode_body(
@@ -310,7 +310,7 @@ class ModuleDomain:
         role = MemberRole.RECOVERY if host.name in self.recovery else MemberRole.ACTIVE
         return msgspec.structs.replace(host.member, role=role)
 
-    def install_domain_key(self) -> "ModuleDomain":
+    def install_domain_key(self) -> ModuleDomain:
         """Install a domain key; found the domain first if necessary."""
         if self.founded is None:
             self.install_genesis()

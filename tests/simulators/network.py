@@ -43,7 +43,7 @@ class SimNetwork:
         self._changed = asyncio.Event()
         """Set when a partition ends."""
 
-    def make_node(self, process: SimProcess) -> "SimNode":
+    def make_node(self, process: SimProcess) -> SimNode:
         """Return the network as this process sees it."""
         return SimNode(self, process)
 
@@ -79,7 +79,7 @@ class SimNetwork:
         """Whether traffic is blocked from the host of one process or address to the host of another."""
         return (self.hosts.get(source, ""), self.hosts.get(target, "")) in self._partitions
 
-    def hold(self, end: "_Endpoint") -> None:
+    def hold(self, end: _Endpoint) -> None:
         """Deliver a message to this end when the partition has ended."""
         self._held.append(end)
 
@@ -153,7 +153,7 @@ class _SimListener(Listener):
 class _Connection:
     """A connection: two ends, and the messages on their way to each."""
 
-    def __init__(self, network: SimNetwork, client: "_Endpoint", server: "_Endpoint") -> None:
+    def __init__(self, network: SimNetwork, client: _Endpoint, server: _Endpoint) -> None:
         self.client = client
         self.server = server
         self._network = network
@@ -161,7 +161,7 @@ class _Connection:
         for end in (client, server):
             end.process.add_kill_callback(self.cut)
 
-    def get_other_end(self, end: "_Endpoint") -> "_Endpoint":
+    def get_other_end(self, end: _Endpoint) -> _Endpoint:
         return self.server if end is self.client else self.client
 
     def cut(self) -> None:

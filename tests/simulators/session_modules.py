@@ -105,7 +105,7 @@ class SessionDomain:
         self.newest = DomainKeyId(bytes(16))
         """The domain key that operator key tokens name; the shared key stands for every one."""
 
-    def start_module(self, number: int, randomness: Randomness, execute: Execute = echo) -> "SessionModule":
+    def start_module(self, number: int, randomness: Randomness, execute: Execute = echo) -> SessionModule:
         """Start a module as a new incarnation."""
         return SessionModule(self, number, randomness, execute)
 

@@ -47,7 +47,7 @@ class ShreddedKey:
         found: str = answer["KeyMetadata"]["KeyId"] if "KeyMetadata" in answer else answer["ShreddingStatus"]
         return found
 
-    def rotate(self) -> "ShreddedKey":
+    def rotate(self) -> ShreddedKey:
         """Rotate the domain key and drop the old one, which completes the shredding."""
         self.domain.change(AddDomainKey())
         outcome = self.domain.rewrap_record(self.record)

@@ -222,7 +222,7 @@ class SimProcess:
         """Whether it was not killed."""
         return self.fate.alive
 
-    def start(self, main: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
+    def start(self, main: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run the coroutine in this process."""
         return self._loop.create_task(main, context=self.context)
 

@@ -29,7 +29,7 @@ class ClientRequest:
     parameters: dict[str, Any] = field(default_factory=dict)
 
 
-Script: TypeAlias = Generator[ClientRequest, CallResponse | None, None]
+Script: TypeAlias = Generator[ClientRequest, CallResponse | None]
 """A generator that yields requests and receives each response, or None if there was none."""
 
 

@@ -80,7 +80,7 @@ def test_lock_files_agree() -> None:
     and Cloud Custodian and the peers of the benchmarks, which pin their dependencies.
     """
     shared = [path for path in LOCKS if path.stem not in {"clients", "custodian", "docs", "peers"}]
-    pattern = r"^([a-z0-9._-]+)\S*?==(\S+)( ; python_full_version >= \S+)?"  # a newer Python may need another one
+    pattern = r"^([a-z0-9._-]+)\S*?==(\S+)( ; platform_python_implementation == \S+)?"  # PyPy may need another one
     pins = [re.findall(pattern, path.read_text(), re.MULTILINE) for path in shared]
     versions: dict[str, set[str]] = {}
     for name, version, python in (pin for lock in pins for pin in lock):

@@ -126,7 +126,7 @@ class _LocalDomainView:
         """Whether the data has reached the lowest written format level. The agent starts before the migration."""
         try:
             level = read_data_format_level(HostDisk(Path(self._configuration.domain_directory)))
-        except (OperatorError, OSError):
+        except OperatorError, OSError:
             return False
         return level >= MIN_WRITTEN_FORMAT_LEVEL
 

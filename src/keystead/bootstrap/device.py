@@ -92,7 +92,7 @@ def _load_current_domain(configuration: DeviceConfiguration, cache: list[DomainD
         file = Path(configuration.domain_file)
         try:
             domain = decode_text(file.read_bytes()).strip()
-        except (OSError, FormatError):
+        except OSError, FormatError:
             raise OperatorError(
                 f"cannot read the domain ID from {file}", "check the configuration field domain_file"
             ) from None

@@ -249,7 +249,7 @@ def _create_proxy_backend(backing: KeyStoreBackends, directory: Path, clock: por
     authorities = _read_certificates(directory / backing.proxy_authorities) if backing.proxy_authorities else None
     try:
         tls = create_client_context(cadata=authorities)
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         raise OperatorError(
             f"there are no certificates in {backing.proxy_authorities}", f"specify a PEM file; {_SEE_HOW_TO}"
         ) from None
@@ -261,5 +261,5 @@ def _create_proxy_backend(backing: KeyStoreBackends, directory: Path, clock: por
 def _read_certificates(file: Path) -> str:
     try:
         return read_certificate_file(file).decode("ascii")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise OperatorError(f"cannot read the certificates in {file}", f"specify a PEM file; {_SEE_HOW_TO}") from None

@@ -265,7 +265,7 @@ def _read_pinned_domain_id(path: Path) -> DomainId | None:
     """
     try:
         pinned = bytes.fromhex(decode_text(path.read_bytes()))
-    except (FileNotFoundError, ValueError, FormatError):
+    except FileNotFoundError, ValueError, FormatError:
         return None
     return DomainId(pinned) if len(pinned) == _DOMAIN_ID_BYTES else None
 

@@ -71,7 +71,7 @@ app = typer.Typer(name="access", help="Let applications and people use keys.", n
 
 def _open_store(
     invocation: typer.Context, data: Path, connection: ConnectionOptions, ca_bundle: Path | None, *, iam: bool
-) -> "AccessStore":
+) -> AccessStore:
     """Return the store that ``--iam`` selects. Neither one ever stands in for the other."""
     if iam and is_data_option_typed(invocation):
         raise UsageError("--iam and --data each name an installation", "omit one of them")

@@ -499,7 +499,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
 
 def _parse_survivor(
     urls: list[str] | None, password: Path | None, conflicting: tuple[object, ...], *, is_confirmed: bool
-) -> "Survivor | None":
+) -> Survivor | None:
     from keystead.admin.backup.restore.adoption import Survivor
 
     if not urls:
@@ -516,7 +516,7 @@ def _finish(result: Result, *, as_json: bool) -> NoReturn:
     raise typer.Exit(print_result(result, as_json=as_json and result.report is not None))
 
 
-def _get_cluster() -> "Cluster | None":
+def _get_cluster() -> Cluster | None:
     from keystead.admin.cluster.kubectl import get_selected_cluster
 
     return get_selected_cluster()

@@ -99,6 +99,6 @@ def _list_paths(levels: Sequence[Level]) -> dict[str, list[str]]:
     for level in levels:
         for option in level.command.params:
             value = level.values.get(option.name)
-            if option.type.name == "path" and isinstance(value, str | list | tuple):
+            if option.type_descriptor.is_path and isinstance(value, str | list | tuple):
                 paths[option.opts[0]] = [value] if isinstance(value, str) else list(value)
     return paths

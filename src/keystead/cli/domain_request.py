@@ -80,7 +80,7 @@ def store_common_options(  # noqa: PLR0913, options of a command
     )
 
 
-def _request_change(context: typer.Context, make_change: "ChangeBuilder") -> None:
+def _request_change(context: typer.Context, make_change: ChangeBuilder) -> None:
     """Request a change, using the options that came before the subcommand."""
     from keystead.admin.domain.requests import request_change
 

@@ -97,7 +97,7 @@ def limit_rewrap_rate(
     _send_command("throttle", limit, choose_host(data, via, ssh, remote_command), key, agent, as_json=as_json)
 
 
-def choose_host(data: Path, via: str | None, ssh: str, remote_command: str) -> "Path | RemoteHost":
+def choose_host(data: Path, via: str | None, ssh: str, remote_command: str) -> Path | RemoteHost:
     """Return the host that ``--via`` names, or else the data directory."""
     if via is None:
         return data
@@ -109,7 +109,7 @@ def choose_host(data: Path, via: str | None, ssh: str, remote_command: str) -> "
     return RemoteHost(Ssh.from_options(ssh, remote_command), via)
 
 
-def _find_default_key(host: "Path | RemoteHost") -> Path:
+def _find_default_key(host: Path | RemoteHost) -> Path:
     from keystead.admin.domain import signing
 
     if not isinstance(host, Path):
@@ -118,7 +118,7 @@ def _find_default_key(host: "Path | RemoteHost") -> Path:
 
 
 def _send_command(
-    action: str, limit: int, host: "Path | RemoteHost", key: Path | None, agent: Path | None, *, as_json: bool
+    action: str, limit: int, host: Path | RemoteHost, key: Path | None, agent: Path | None, *, as_json: bool
 ) -> None:
     from keystead.admin.domain import rotation, signing
 

@@ -152,7 +152,7 @@ def detect_layout(data: Path) -> Layout | None:
         return KubernetesLayout()
     try:  # the state directory may itself be a link
         resolved = data if data == STATE_DIRECTORY else Path(os.path.realpath(data))
-    except (OSError, ValueError):  # the command reports an unusable path
+    except OSError, ValueError:  # the command reports an unusable path
         return None
     root = _find_root(resolved)
     front_end = root / production.CONFIGURATION_DIRECTORY.relative_to("/") / "cryptography.toml"

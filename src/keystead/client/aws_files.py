@@ -26,7 +26,7 @@ def read_settings(path: Path) -> str:
     encoding = _get_encoding()
     try:
         return decode_text(content) if encoding == "UTF-8" else content.decode(encoding)
-    except (FormatError, UnicodeDecodeError):
+    except FormatError, UnicodeDecodeError:
         raise ForbiddenError(f"cannot read {path} as text", f"save the file as {encoding}") from None
 
 

@@ -59,7 +59,7 @@ def rotate_keys(options: ConnectionOptions, names: Sequence[str], since: int | N
         for number, key in enumerate(keys, 1):
             try:
                 outcome = outcomes[key.id] = _rotate_key(client, key, since)
-            except (errors.OperatorError, KeyboardInterrupt):
+            except errors.OperatorError, KeyboardInterrupt:
                 # Each key has only 25 rotations on demand, which repetitions must not use up.
                 time = format_time(start if since is None else since)
                 dialog.report_progress(f"to continue, repeat the command with --unless-rotated-since {time}")
@@ -72,7 +72,7 @@ def rotate_keys(options: ConnectionOptions, names: Sequence[str], since: int | N
     return _build_result(list(outcomes.values()))
 
 
-def search_keys(client: "KmsClient") -> Iterator[Candidate]:
+def search_keys(client: KmsClient) -> Iterator[Candidate]:
     """Yield the keys of the caller's account and region; raises ServiceError, OperatorError."""
     for found in client.iter_all("Keystead.SearchKeys", "Keys", IncludeRotation=True, Limit=_SEARCH_PAGE_SIZE):
         metadata, rotation = found["KeyMetadata"], found.get("Rotation", {})
@@ -84,7 +84,7 @@ def search_keys(client: "KmsClient") -> Iterator[Candidate]:
         )
 
 
-def _look_up_keys(client: "KmsClient", names: Sequence[str], *, with_dates: bool) -> list[Candidate]:
+def _look_up_keys(client: KmsClient, names: Sequence[str], *, with_dates: bool) -> list[Candidate]:
     """Resolve all names before the first rotation, so that a misspelled one changes nothing."""
     keys: dict[str, Candidate] = {}
     for name in names:
@@ -100,7 +100,7 @@ def _look_up_keys(client: "KmsClient", names: Sequence[str], *, with_dates: bool
     return list(keys.values())
 
 
-def _fetch_last_rotation(client: "KmsClient", key_id: str) -> float | None:
+def _fetch_last_rotation(client: KmsClient, key_id: str) -> float | None:
     """Return 0 if the key was never rotated, and None if the caller may not know."""
     with suppress(errors.ServiceError):
         rotations = client.list_all("ListKeyRotations", "Rotations", KeyId=key_id)
@@ -127,7 +127,7 @@ def _find_obstacle(metadata: Mapping[str, Any]) -> str:
     return ""
 
 
-def _rotate_key(client: "KmsClient", key: Candidate, since: int | None) -> Outcome:
+def _rotate_key(client: KmsClient, key: Candidate, since: int | None) -> Outcome:
     key_id = key.id.rpartition("/")[2]
     if since is not None and key.material_date >= max(since, 1):
         return Outcome(key_id, key.name, "skipped")

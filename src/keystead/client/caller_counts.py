@@ -39,7 +39,7 @@ def split_period(start: int, end: int | None, now: float) -> Iterator[dict[str, 
 class CallerCounter:
     """Adds up the answers to several queries, with what they lack."""
 
-    def __init__(self, client: "KmsClient", operations: Collection[str]) -> None:
+    def __init__(self, client: KmsClient, operations: Collection[str]) -> None:
         """Without ``operations``, all that a query covers are counted."""
         self._client = client
         self._operations = operations

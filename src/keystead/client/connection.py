@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
+def connect(options: ConnectionOptions) -> Iterator[KmsClient]:
     """Yield a KMS client, and convert any ServiceError raised in the ``with`` block into an OperatorError."""
     client = create_client(options, user_agent="keystead")
     with explain_service_errors(client):
@@ -34,7 +34,7 @@ def connect(options: ConnectionOptions) -> Iterator["KmsClient"]:
 
 
 @contextmanager
-def explain_service_errors(client: "KmsClient") -> Iterator[None]:
+def explain_service_errors(client: KmsClient) -> Iterator[None]:
     """Convert a ServiceError into an OperatorError that says what to do."""
     try:
         yield
@@ -92,7 +92,7 @@ def _explain_error_code(code: str) -> tuple[type[errors.OperatorError], str]:
     return by_code.get(code, (errors.OperatorError, "see docs/reference/errors.md"))
 
 
-def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient":
+def create_client(options: ConnectionOptions, *, user_agent: str) -> KmsClient:
     """Return a client with the configured credentials, or else those of the data directory; raises OperatorError."""
     from botocore.credentials import Credentials  # noqa: PLC0415 - see above
 
@@ -121,7 +121,7 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> "KmsClient"
     return KmsClient(url, region, credentials, signature_version=version, ca_bundle=ca_bundle, user_agent=user_agent)
 
 
-def read_profile(name: str | None) -> "AwsProfile":
+def read_profile(name: str | None) -> AwsProfile:
     """Return the AWS configuration; raises OperatorError, also if the shell names two sets of credentials."""
     from keystead.client.profile import AwsProfile  # noqa: PLC0415 - see above
 
@@ -135,7 +135,7 @@ def read_profile(name: str | None) -> "AwsProfile":
     return profile
 
 
-def require_configured_endpoint(profile: "AwsProfile", options: ConnectionOptions, advice: str) -> tuple[str, str]:
+def require_configured_endpoint(profile: AwsProfile, options: ConnectionOptions, advice: str) -> tuple[str, str]:
     """Return the endpoint URL and region to use with an AWS profile; raises OperatorError if one is missing."""
     if profile.endpoint is None:
         raise errors.NotFoundError(
@@ -165,7 +165,7 @@ def choose_data_directory(options: ConnectionOptions) -> Path:
     return options.data or Path(os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY)
 
 
-def _require_unconfigured_profile(profile: "AwsProfile", advice: str) -> None:
+def _require_unconfigured_profile(profile: AwsProfile, advice: str) -> None:
     """Raise NotFoundError if the user meant to configure credentials, and so must not act as the root user."""
     if profile.is_named:
         raise errors.NotFoundError("the chosen profile has no AWS credentials", advice)

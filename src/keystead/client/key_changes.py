@@ -98,7 +98,7 @@ def complete_key_options(key: CreateKeyOptions) -> CreateKeyOptions:
 
 
 def create_named_key(
-    client: "KmsClient",
+    client: KmsClient,
     key: CreateKeyOptions,
     *,
     import_material: Callable[[str], None] | None = None,
@@ -113,7 +113,7 @@ def create_named_key(
 
 
 def add_named_key(
-    client: "KmsClient",
+    client: KmsClient,
     key: CreateKeyOptions,
     tell: Callable[..., None],
     import_material: Callable[[str], None] | None = None,
@@ -157,7 +157,7 @@ def add_named_key(
     return build_report(metadata, [alias], tags)
 
 
-def _may_name_new_keys(client: "KmsClient") -> bool:
+def _may_name_new_keys(client: KmsClient) -> bool:
     """Return whether the default key policy lets the caller name a key. With the job create, it does not."""
     try:
         (decision,) = client.request("Keystead.CheckPermissions", Actions=["kms:CreateAlias"])["Permissions"]
@@ -166,7 +166,7 @@ def _may_name_new_keys(client: "KmsClient") -> bool:
     return bool(decision["IsAllowed"])
 
 
-def _add_right_to_name(client: "KmsClient", policy: str | None) -> str | None:
+def _add_right_to_name(client: KmsClient, policy: str | None) -> str | None:
     """Return the given or the default key policy, with a statement that lets the caller name the new key."""
     from keystead.core.identities.access_jobs import build_naming_statement  # noqa: PLC0415 - slow to import
     from keystead.core.policy.key_policy import build_default_policy  # noqa: PLC0415 - likewise
@@ -180,7 +180,7 @@ def _add_right_to_name(client: "KmsClient", policy: str | None) -> str | None:
     try:
         document = msgspec.json.decode(policy or build_default_policy(AccountId(caller.account)), type=dict)
         statements = document["Statement"]
-    except (msgspec.DecodeError, KeyError, RecursionError):  # the service says what is wrong
+    except msgspec.DecodeError, KeyError, RecursionError:  # the service says what is wrong
         return policy
     return json.dumps(
         {**document, "Statement": [*(statements if isinstance(statements, list) else [statements]), naming]}
@@ -196,7 +196,7 @@ def _print_new_key(report: KeyReport, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def find_key(client: "KmsClient", key: str) -> dict[str, Any] | None:
+def find_key(client: KmsClient, key: str) -> dict[str, Any] | None:
     """Return the metadata of a key; None if it does not exist, or the caller cannot see it."""
     try:
         return dict(client.request("DescribeKey", KeyId=key)["KeyMetadata"])
@@ -206,7 +206,7 @@ def find_key(client: "KmsClient", key: str) -> dict[str, Any] | None:
         return None
 
 
-def _discard_key_without_alias(client: "KmsClient", arn: str, tell: Callable[..., None], *, is_safe: bool) -> None:
+def _discard_key_without_alias(client: KmsClient, arn: str, tell: Callable[..., None], *, is_safe: bool) -> None:
     """Schedule the deletion of a new key after the import or CreateAlias has failed for it.
 
     ``is_safe`` is false if that could hit a key whose alias was created despite the error.
@@ -216,7 +216,7 @@ def _discard_key_without_alias(client: "KmsClient", arn: str, tell: Callable[...
         return
     try:
         client.request("ScheduleKeyDeletion", KeyId=arn, PendingWindowInDays=_MIN_DELETION_WINDOW_DAYS)
-    except (errors.ServiceError, errors.OperatorError):
+    except errors.ServiceError, errors.OperatorError:
         command = format_remote_command("key", "delete", arn)  # without the profile that has just failed
         tell(f"{arn} may remain without a name", f"if it has none, an administrator can delete it: {command}")
     else:
@@ -352,7 +352,7 @@ def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_privat
     return print_result(key_id, "reinstated", f"{key} is reinstated, and its state is {state}", advice, as_json=as_json)
 
 
-def _decrypt_reinstatement_secret(client: "KmsClient", key_id: str, file: Path, private_key: bytes) -> bytes:
+def _decrypt_reinstatement_secret(client: KmsClient, key_id: str, file: Path, private_key: bytes) -> bytes:
     """Return the secret that reinstates a suspended key, by decrypting it with the owner's private key."""
     lock = client.request("Keystead.DescribeSuspension", KeyId=key_id).get("Lock")
     if lock is None:
@@ -416,7 +416,7 @@ def _read_piped_passphrase() -> str:
         ) from None
 
 
-def _require_permission(client: "KmsClient", key: str, key_id: str, action: str, permission: str = "") -> None:
+def _require_permission(client: KmsClient, key: str, key_id: str, action: str, permission: str = "") -> None:
     """Raise ForbiddenError if the caller lacks a permission.
 
     This is checked first, so that the user is not asked to confirm an action that would then be denied.
@@ -438,7 +438,7 @@ def _build_permission_error(key: str, action: str, reason: str | None) -> errors
     )
 
 
-def _format_key_description(client: "KmsClient", key: str, key_id: str) -> str:
+def _format_key_description(client: KmsClient, key: str, key_id: str) -> str:
     """Name a key with its ID and the endpoint, because the same name can exist in several installations."""
     return f"{key if key == key_id else f'{key} ({key_id})'} at {client.endpoint}"
 

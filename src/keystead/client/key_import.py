@@ -225,7 +225,7 @@ def _list_readings(content: bytes) -> dict[str, bytes]:
     return readings
 
 
-def _send_material(client: "KmsClient", material: bytes, arn: str, import_type: str | None = None) -> None:
+def _send_material(client: KmsClient, material: bytes, arn: str, import_type: str | None = None) -> None:
     parameters = client.request(
         "GetParametersForImport", KeyId=arn, WrappingAlgorithm="RSA_AES_KEY_WRAP_SHA_256", WrappingKeySpec="RSA_3072"
     )

@@ -32,14 +32,14 @@ def build_new_alias(name: str) -> str:
     return f"{ALIAS_PREFIX}{bare}"
 
 
-def resolve_key(client: "KmsClient", key: str) -> str:
+def resolve_key(client: KmsClient, key: str) -> str:
     """Return the ID or ARN of a key, because operations that manage keys accept no alias; raises ServiceError."""
     if _KEY_ID_PATTERN.fullmatch(key):
         return key
     return str(describe_key(client, key)["Arn"])
 
 
-def describe_key(client: "KmsClient", key: str) -> dict[str, Any]:
+def describe_key(client: KmsClient, key: str) -> dict[str, Any]:
     """Return the ``KeyMetadata`` of a key, with the state ``Held`` if it is held; raises ServiceError."""
     name = expand_key_name(key)
     try:
@@ -52,7 +52,7 @@ def describe_key(client: "KmsClient", key: str) -> dict[str, Any]:
         raise
 
 
-def is_key_held(client: "KmsClient", key: str) -> bool:
+def is_key_held(client: KmsClient, key: str) -> bool:
     """Return whether the service tells the caller that a key is held."""
     try:
         return bool(describe_key(client, key)["KeyState"] == HELD_STATE)

@@ -96,7 +96,7 @@ def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
     return ExitStatus.DONE
 
 
-def warn_of_fragile_policy(client: "KmsClient", arn: str) -> None:
+def warn_of_fragile_policy(client: KmsClient, arn: str) -> None:
     """Warn if the caller can see that the right to change a key's policy depends on its names or tags."""
     from keystead.client import key_labels  # noqa: PLC0415 - the policy evaluator is slow to import
 
@@ -138,7 +138,7 @@ def build_report(
     )
 
 
-def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
+def _fetch_details(client: KmsClient, key: str) -> KeyDetails:
     metadata = describe_key(client, key)
     arn = metadata["Arn"]
     deletion = format_timestamp(metadata["DeletionDate"]) if "DeletionDate" in metadata else ""
@@ -171,7 +171,7 @@ def _fetch_details(client: "KmsClient", key: str) -> KeyDetails:
     )
 
 
-def _fetch_held_report(client: "KmsClient", metadata: Mapping[str, Any]) -> KeyReport:
+def _fetch_held_report(client: KmsClient, metadata: Mapping[str, Any]) -> KeyReport:
     """Only SearchKeys gives the names and tags of a held key, and it needs a permission of its own."""
     with suppress(ServiceError):
         for found in client.list_all("Keystead.SearchKeys", "Keys", Text=metadata["KeyId"], IncludeHeld=True):
@@ -180,7 +180,7 @@ def _fetch_held_report(client: "KmsClient", metadata: Mapping[str, Any]) -> KeyR
     return build_report(metadata, None, None)
 
 
-def _fetch_shredding_dates(client: "KmsClient", arn: str) -> tuple[str | None, str | None]:
+def _fetch_shredding_dates(client: KmsClient, arn: str) -> tuple[str | None, str | None]:
     """Return from when a key's rule has it refused, and until when it is then held."""
     try:
         shredding = client.request("Keystead.DescribeShredding", KeyId=arn)
@@ -190,7 +190,7 @@ def _fetch_shredding_dates(client: "KmsClient", arn: str) -> tuple[str | None, s
     return due, format_timestamp(shredding["HeldUntilDate"]) if "HeldUntilDate" in shredding else ""
 
 
-def _fetch_rotation_schedule(client: "KmsClient", arn: str) -> tuple[int | None, str | None]:
+def _fetch_rotation_schedule(client: KmsClient, arn: str) -> tuple[int | None, str | None]:
     try:
         status = client.request("GetKeyRotationStatus", KeyId=arn)
     except ServiceError as error:
@@ -207,7 +207,7 @@ def _fetch_rotation_schedule(client: "KmsClient", arn: str) -> tuple[int | None,
 
 
 def _list_items_unless_access_denied(
-    client: "KmsClient", operation: str, member: str, arn: str
+    client: KmsClient, operation: str, member: str, arn: str
 ) -> list[dict[str, Any]] | None:
     """Return the items of a list operation on a key; None if the caller may not call it."""
     try:
@@ -220,7 +220,7 @@ def _list_items_unless_access_denied(
         raise
 
 
-def warn_of_related_keys(client: "KmsClient", key_id: str) -> bool:
+def warn_of_related_keys(client: KmsClient, key_id: str) -> bool:
     """Warn if other regions may have the same key material, and return whether they may."""
     if "mrk-" not in key_id:
         return False
@@ -238,20 +238,20 @@ def warn_of_related_keys(client: "KmsClient", key_id: str) -> bool:
     return bool(regions)
 
 
-def describe_loss_of_data(client: "KmsClient", key_id: str) -> str:
+def describe_loss_of_data(client: KmsClient, key_id: str) -> str:
     """Warn of related keys, and return what the end of this key means for its data."""
     exception = ", unless a related key remains" if warn_of_related_keys(client, key_id) else ""
     return f"all data that is still encrypted under the key is then lost{exception}"
 
 
-def warn_of_recent_use(client: "KmsClient", key: str, key_id: str) -> bool:
+def warn_of_recent_use(client: KmsClient, key: str, key_id: str) -> bool:
     """Print a warning if a key may be in use, and return whether it may; raises ServiceError."""
     if warning := _describe_recent_use(client, key, key_id):
         print_message(f"warning: {warning}", f"see by whom: {format_command('key', 'who', key, '--since', '90d')}")
     return bool(warning)
 
 
-def _describe_recent_use(client: "KmsClient", key: str, key_id: str) -> str:
+def _describe_recent_use(client: KmsClient, key: str, key_id: str) -> str:
     try:
         use = client.request("GetKeyLastUsage", KeyId=key_id).get("KeyLastUsage")
     except ServiceError as error:

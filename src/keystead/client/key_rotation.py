@@ -43,11 +43,11 @@ def rotate_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
     return print_result(key_id, "rotated", f"{key} is rotated", as_json=as_json)
 
 
-def _fetch_current_material(client: "KmsClient", key_id: str) -> str | None:
+def _fetch_current_material(client: KmsClient, key_id: str) -> str | None:
     return (find_key(client, key_id) or {}).get("CurrentKeyMaterialId")
 
 
-def wait_for_new_material(client: "KmsClient", old_materials: Mapping[str, str | None]) -> list[str]:
+def wait_for_new_material(client: KmsClient, old_materials: Mapping[str, str | None]) -> list[str]:
     """Wait until multi-Region keys have left these materials, and return the keys that were last seen with them."""
     waiting = list(old_materials)
     for _ in range(_MAX_CHECKS):
@@ -71,7 +71,7 @@ def schedule_rotation(options: ConnectionOptions, key: str, days: int | None, *,
 
 
 @contextmanager
-def _explain_imported_key(client: "KmsClient", key: str, key_id: str) -> Iterator[None]:
+def _explain_imported_key(client: KmsClient, key: str, key_id: str) -> Iterator[None]:
     try:
         yield
     except errors.ServiceError as error:

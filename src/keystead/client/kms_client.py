@@ -146,7 +146,7 @@ class KmsClient:
     def _decode(self, operation: str, response: HttpResponse) -> dict[str, Any]:
         try:
             members = json.loads(response.body or b"{}")
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             members = None
         if isinstance(members, dict) and response.status == HTTPStatus.OK:
             return members
@@ -180,7 +180,7 @@ class KmsClient:
         problem = f"{self.endpoint} does not respond{self._http.route}"
         try:
             response = self._http.send(request.prepare())
-        except (exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError):
+        except exceptions.EndpointConnectionError, exceptions.ConnectTimeoutError:
             advice = (
                 f"check the address, and run {format_command('status')} on the host; "
                 f"in a trial, {format_command('up')} starts it"
@@ -197,7 +197,7 @@ class KmsClient:
             return self._credentials.get_frozen_credentials()
         except exceptions.ClientError as error:
             reason = f": {error.operation_name} failed with {error.response.get('Error', {}).get('Code')}"
-        except (exceptions.BotoCoreError, OSError, RuntimeError, ValueError):
+        except exceptions.BotoCoreError, OSError, RuntimeError, ValueError:
             reason = ""  # it can contain anything a credential process printed, and this text reaches the console
         raise CredentialsError(
             f"the profile provides no credentials{reason}", "run aws sts get-caller-identity to see why"

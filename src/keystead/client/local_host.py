@@ -19,7 +19,7 @@ def find_other_endpoint(data: Path) -> str | None:
     """Return a URL in the user's AWS configuration that is not the one of this directory."""
     try:
         own_url = read_url(data)
-    except (OSError, errors.OperatorError):  # no service has ever run there, and this must not prevent a revocation
+    except OSError, errors.OperatorError:  # no service has ever run there, and this must not prevent a revocation
         return None
     others = [url for url in list_configured_endpoints() if not is_same_address(url, own_url)]
     # A load balancer has the name that the host gives to its clients, and may have another port.

@@ -385,7 +385,7 @@ def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]
     manager = _RequiredContextManager(keys)
     try:
         yield from _read_stream(mode="d", source=source, materials_manager=manager, max_body_length=_MAX_FRAME_BYTES)
-    except (KeysteadError, MemoryError):
+    except KeysteadError, MemoryError:
         raise
     except exceptions.ActionNotAllowedError:
         raise FormatError(

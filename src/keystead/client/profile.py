@@ -207,7 +207,7 @@ def _read_own_endpoint(session: Session) -> str:
     """Return the URL for KMS in the profile itself, whatever the environment says; empty if there is none."""
     try:
         url = str(_read_endpoint(session, "kms", {}) or "")
-    except (exceptions.BotoCoreError, OSError, ValueError, AttributeError, TypeError):
+    except exceptions.BotoCoreError, OSError, ValueError, AttributeError, TypeError:
         return ""
     return url if is_valid_url(url) else ""
 

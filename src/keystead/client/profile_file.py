@@ -79,7 +79,7 @@ def parse_profile_file(text: str) -> Profile:
         (section,) = (name for name in parser.sections() if name.startswith("profile "))
         settings = parser[section]
         services = parser[f"services {settings['services']}"] if "services" in settings else {}
-    except (configparser.Error, KeyError, ValueError):  # their messages can quote the secret
+    except configparser.Error, KeyError, ValueError:  # their messages can quote the secret
         raise FormatError("it does not contain exactly one complete profile") from None
     try:
         certificates = b64decode(settings.get(_CERTIFICATES_SETTING, ""), validate=True)

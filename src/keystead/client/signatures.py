@@ -110,7 +110,7 @@ class _PublicKey:
             self._public = _read_binary_value(source)
         try:
             spec = identify_signing_key_spec(self._public)
-        except (errors.FormatError, ValueError):
+        except errors.FormatError, ValueError:
             raise errors.ForbiddenError(
                 f"{self.name} is not a public key for signatures",
                 f"write one with: {format_command('key', 'public', 'KEY')}",

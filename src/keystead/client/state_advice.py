@@ -32,7 +32,7 @@ def suggest_explanation(message: str) -> str:
     return f"{how}your administrator can see the reason on the host: {format_command('policy', 'explain', *words)}"
 
 
-def suggest_way_out(client: "KmsClient", message: str) -> str:
+def suggest_way_out(client: KmsClient, message: str) -> str:
     """Return the advice for the message of a DisabledException or KMSInvalidStateException."""
     match = _REFUSAL_PATTERN.fullmatch(message)
     key, state = match.groups() if match else ("KEY", "")

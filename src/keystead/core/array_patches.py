@@ -59,11 +59,11 @@ def _trim_common_ends(old: list[msgspec.Raw], new: list[msgspec.Raw]) -> list[di
 
 
 def _count_leading_matches(first: list[msgspec.Raw], second: list[msgspec.Raw]) -> int:
-    return sum(takewhile(bool, map(eq, first, second)))
+    return sum(takewhile(bool, map(eq, first, second, strict=False)))
 
 
 def _split_array(encoded: bytes) -> list[msgspec.Raw]:
     try:
         return _ARRAY_DECODER.decode(encoded)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise FormatError("not a MessagePack array") from None

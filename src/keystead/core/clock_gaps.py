@@ -63,11 +63,11 @@ class ClockHistory(msgspec.Struct, frozen=True):
         set_back = Gap(now, self.seen) if is_far_ahead(self.seen, now) else self.set_back
         return type(self)(now, tuple(gaps), set_back)
 
-    def confirm(self, now: int) -> "ClockHistory":
+    def confirm(self, now: int) -> ClockHistory:
         """Return the history after an operator has confirmed that ``now`` is right."""
         return replace(self.observe(now), gaps=())
 
-    def is_worth_saving(self, saved: "ClockHistory") -> bool:
+    def is_worth_saving(self, saved: ClockHistory) -> bool:
         """Return whether this history differs enough from the stored one to justify a write."""
         return self.gaps != saved.gaps or abs(self.seen - saved.seen) >= _SAVE_INTERVAL_MS
 

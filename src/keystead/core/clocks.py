@@ -40,7 +40,7 @@ class ClockOffset(msgspec.Struct, frozen=True):
         """The smallest clock offset consistent with the measurement, so that latency is not mistaken for skew."""
         return max(self.least, min(self.most, 0))
 
-    def agrees_with(self, other: "ClockOffset") -> bool:
+    def agrees_with(self, other: ClockOffset) -> bool:
         """Whether the two clocks are certain to differ by no more than request signatures tolerate."""
         return max(self.most - other.least, other.most - self.least) <= MAX_TOLERATED_CLOCK_OFFSET_MS
 

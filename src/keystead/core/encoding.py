@@ -6,7 +6,7 @@ the bytes that the encoders would produce, so authenticated bytes have exactly o
 
 from collections.abc import Callable, Iterator, Mapping
 from io import BytesIO
-from typing import Annotated, Any, Final, Generic, NoReturn, TypeVar
+from typing import Annotated, Any, Final, NoReturn
 
 import cbor2
 import msgspec
@@ -15,8 +15,6 @@ from msgspec import Meta
 from keystead.core.ports import Buffer
 from keystead.errors import FormatError
 from keystead.identifiers import DomainId, ModuleId, OperatorId
-
-T = TypeVar("T")
 
 _encoder: Final = msgspec.msgpack.Encoder()
 Bytes16 = Annotated[bytes, Meta(min_length=16, max_length=16)]
@@ -32,11 +30,10 @@ MAX_READ_CALLS_PER_CBOR_DOCUMENT: Final = 100_000
 with about 10,000 module keys in its history.
 """
 CBOR_TIMESTAMP_TAG: Final = 1
-Document = TypeVar("Document", bound=msgspec.Struct)
 MAX_DOCUMENT_BYTES: Final = 4 * 1024 * 1024
 
 
-class StrictCodec(Generic[T]):
+class StrictCodec[T]:
     """MessagePack codec for one type or a union of tagged types. Accepts only the canonical encoding."""
 
     def __init__(self, kind: object, name: str, write: Callable[[T], bytes] = _encoder.encode) -> None:
@@ -56,7 +53,7 @@ class StrictCodec(Generic[T]):
         """
         try:
             value = self._decoder.decode(encoded)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise FormatError(f"not {self._name}") from None
         # Stops malleability: an attacker cannot append hidden fields, or give one value several digests.
         if self._write(value) != bytes(encoded):  # comparing a memoryview is 30 times slower
@@ -145,7 +142,7 @@ def _load_cbor(encoded: bytes, description: str, **options: Any) -> object:  # n
     source = BytesIO(encoded) if len(encoded) <= MAX_READ_CALLS_PER_CBOR_DOCUMENT else _ReadLimitedStream(encoded)
     try:
         value = cbor2.load(source, allow_duplicate_keys=False, **options)
-    except (cbor2.CBORError, ValueError, TypeError, RecursionError, OverflowError):
+    except cbor2.CBORError, ValueError, TypeError, RecursionError, OverflowError:
         raise FormatError(f"not {description}") from None
     # Trailing bytes could smuggle data that another parser would interpret.
     if source.tell() != len(encoded):
@@ -153,7 +150,7 @@ def _load_cbor(encoded: bytes, description: str, **options: Any) -> object:  # n
     return value
 
 
-class DocumentCodec(Generic[Document]):
+class DocumentCodec[Document: msgspec.Struct]:
     """Encodes and decodes documents of one purpose and version. ``kind`` is an array-like Struct."""
 
     def __init__(
@@ -181,7 +178,7 @@ class DocumentCodec(Generic[Document]):
             _, _, *fields = loaded
             value = msgspec.convert(fields, type=self._kind, builtin_types=(bytes,))
             same = self.encode(value) == encoded
-        except (cbor2.CBORError, msgspec.ValidationError, ValueError, TypeError, RecursionError, OverflowError):
+        except cbor2.CBORError, msgspec.ValidationError, ValueError, TypeError, RecursionError, OverflowError:
             raise FormatError(f"not a {self._purpose}") from None
         # Re-encoding also checks purpose and version, so a document signed for one purpose cannot be replayed as
         # another. It also stops an attacker from giving one document two hashes.

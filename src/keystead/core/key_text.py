@@ -65,7 +65,7 @@ def decode_binary_value(content: bytes) -> bytes:
     return _decode_value(bodies[0]) if bodies else normalized
 
 
-def parse_openssh_public_key(content: bytes) -> "OperatorPublicKey":
+def parse_openssh_public_key(content: bytes) -> OperatorPublicKey:
     """Return the first key in a ``.pub`` file; raises FormatError."""
     from keystead.primitives.openssh import OperatorPublicKey  # noqa: PLC0415 - slow to import
 

@@ -27,7 +27,7 @@ class WalPosition(msgspec.Struct, frozen=True):
     timeline: int | None
     """The timeline that a primary writes or a standby streams; None if it streams none or does not report it."""
 
-    def includes(self, other: "WalPosition") -> bool:
+    def includes(self, other: WalPosition) -> bool:
         """Whether this WAL position includes all changes up to the other.
 
         The timelines must match too, because after a failover the same offset can hold different changes.

@@ -40,7 +40,7 @@ class Trust(msgspec.Struct, frozen=True):
         """A short value that is the same on hosts whose trust files have the same certificates."""
         return sha256("".join(list_fingerprints(self.everything)).encode()).hex()[:16]
 
-    def merge(self, other: "Trust") -> "Trust":
+    def merge(self, other: Trust) -> Trust:
         """Return the certificates of both."""
         everything = merge_certificates(self.everything, other.everything, other.kmip)
         return Trust(everything, merge_certificates(self.kmip, other.kmip))

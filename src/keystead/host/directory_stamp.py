@@ -64,7 +64,7 @@ def has_valid_stamp(data: Path) -> bool:
             return False
         user, inode, written = map(int, read_shared_file(data / _LOCK_FILE).split())
         born = read_birth_time_ns(data / _LOCK_FILE) // NS_PER_SECOND
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     delay_seconds = int(status.st_ctime) - written
     # chmod and chown advance the change time, but not the creation time.

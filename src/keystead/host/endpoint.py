@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -25,8 +25,6 @@ from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.primitives.tls import create_client_context
-
-T = TypeVar("T", bound=msgspec.Struct)
 
 CHOSEN_ACCESS_KEY_VARIABLE: Final = "KEYSTEAD_DEV_ACCESS_KEY"
 _ENDPOINT_FILE: Final = "endpoint.json"
@@ -163,7 +161,7 @@ def read_public_name(data: Path) -> str:
     """Return the name by which clients reach the front end; empty if it is not recorded or cannot be read."""
     try:
         return urlsplit(read_endpoint_file(data).url).hostname or ""
-    except (OSError, OperatorError):
+    except OSError, OperatorError:
         return ""
 
 
@@ -227,7 +225,7 @@ def _derive_url(
 
         try:
             names = read_subject_names(read_certificate_file(root / server.tls_cert.lstrip("/")))
-        except (OSError, FormatError):  # such as in a container that does not have the file
+        except OSError, FormatError:  # such as in a container that does not have the file
             names = (recorded_name,) if recorded_name else ()
     name = listener.choose_public_host_name(server.host, names, recorded_name)
     port = compose.read_published_ports(service).get(server.port, server.port)
@@ -277,7 +275,7 @@ def is_development_data_directory(data: Path) -> bool:
     # os.access would answer for root while root acts as a service's user.
     try:
         return read_endpoint_file(data).isolation == SHARED_USER_ISOLATION
-    except (OSError, NotFoundError):
+    except OSError, NotFoundError:
         return False
 
 
@@ -314,7 +312,7 @@ def build_client_environment(data: Path) -> dict[str, str]:
     return environment
 
 
-def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
+def _read_json_file[T: msgspec.Struct](path: Path, data: Path, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(decode_text(path.read_bytes()), type=kind)
     except (msgspec.DecodeError, FormatError) as error:
@@ -324,7 +322,7 @@ def _read_json_file(path: Path, data: Path, kind: type[T]) -> T:
             if kind is Endpoint
             else "restore the file from a backup",
         ) from None
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         if (data / INSTALLATION_FILE).exists():
             raise NotFoundError(
                 f"the installation in {data} has not been started here yet",
@@ -381,7 +379,7 @@ async def fetch_raw_response(host: str, port: int, path: str, context: ssl.SSLCo
                 return await reader.read(-1)
             finally:
                 writer.close()
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return b""
 
 

@@ -128,7 +128,7 @@ def load_request_signer(file: Path, region: str) -> Signer:
         access_key_id, secret = decode_text(read_small_file(file)).encode("ascii").split()
     except OSError as error:
         raise OperatorError(f"cannot read {file}: {error.strerror}", "check the path and its permissions") from None
-    except (FormatError, ValueError):
+    except FormatError, ValueError:
         raise OperatorError(
             f"{file} does not contain credentials for the object store",
             "put the access key ID on the first line and the secret access key on the second",
@@ -141,7 +141,7 @@ def find_embedded_store_url(data: Path) -> str:
     try:
         ports = msgspec.json.decode((data / OBJECT_STORE_DIRECTORY / _PORTS_FILE).read_bytes(), type=list[int])
         return f"http://{_LOOPBACK_ADDRESS}:{ports[_PORT_OPTIONS.index('s3.port')]}"
-    except (OSError, IndexError, msgspec.DecodeError):
+    except OSError, IndexError, msgspec.DecodeError:
         raise NotFoundError(
             f"cannot find an object store in {data}", "check --data, or name your own store with --object-store"
         ) from None
@@ -280,7 +280,7 @@ async def is_s3_port_healthy(port: int) -> bool:
             with closing(writer):
                 writer.write(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
                 return (await reader.readline()).startswith(b"HTTP/1.1 200 ")
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
 
 

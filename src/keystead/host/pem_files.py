@@ -2,6 +2,7 @@
 
 import os
 import ssl
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,14 +10,15 @@ from typing import Final
 
 from keystead.core.key_text import normalize_key
 from keystead.host.small_files import read_small_file
+from keystead.primitives.memory_files import create_memory_file
 
-HAS_MEMORY_FILES: Final = hasattr(os, "memfd_create")
+HAS_MEMORY_FILES: Final = sys.platform == "linux"
 
 
 @contextmanager
 def open_memory_file(content: bytes) -> Iterator[int]:
     """Yield the descriptor of a private file that is on no disk. Needs ``HAS_MEMORY_FILES``."""
-    with os.fdopen(os.memfd_create("pem"), "wb", buffering=0) as file:
+    with os.fdopen(create_memory_file("pem"), "wb", buffering=0) as file:
         os.fchmod(file.fileno(), 0o600)
         file.write(content)
         yield file.fileno()

@@ -130,6 +130,6 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
         return msgspec.json.encode(self, enc_hook=str).decode()  # paths
 
     @classmethod
-    def from_json(cls, argument: str) -> "StartupPlan":
+    def from_json(cls, argument: str) -> StartupPlan:
         """Parse a plan from a command-line argument."""
         return msgspec.json.decode(argument, type=cls, dec_hook=lambda kind, value: kind(value))

@@ -47,7 +47,7 @@ def read_run_record(file: Path) -> RunRecord | None:
     """Return a record; None if it is missing or cannot be read."""
     try:
         return msgspec.json.decode(read_regular_file(file), type=RunRecord)
-    except (OSError, OperatorError, msgspec.DecodeError):
+    except OSError, OperatorError, msgspec.DecodeError:
         return None
 
 

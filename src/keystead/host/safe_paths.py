@@ -32,7 +32,7 @@ class TrustedOwners(msgspec.Struct, frozen=True):
     groups: Collection[int]
 
     @classmethod
-    def for_current_user(cls) -> "TrustedOwners":
+    def for_current_user(cls) -> TrustedOwners:
         """Return the current user and root, with their groups.
 
         Trusting the user's primary group is safe, because systems that make new directories group-writable give each
@@ -73,7 +73,7 @@ def format_runuser_prefix(path: Path) -> str:
     """
     try:
         return "" if path.stat().st_uid == os.geteuid() else f"runuser -u {shlex.quote(path.owner())} -- "
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return ""
 
 

@@ -76,7 +76,7 @@ def require_compatible_volumes(build: SeaweedFsBuild, directory: Path) -> None:
     for file in directory.glob("*.vif"):
         try:
             offset_bytes = msgspec.json.decode(file.read_bytes(), type=_VolumeInfo).bytes_offset
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             continue  # the program reports or repairs this itself
         if offset_bytes not in (0, build.offset_bytes):
             needed = (

@@ -207,6 +207,6 @@ def read_startup_error(descriptor: int) -> errors.OperatorError | None:
         os.set_blocking(descriptor, False)
     try:
         content = msgspec.json.decode(os.read(descriptor, _MAX_PIPE_MESSAGE_BYTES), type=_StartupErrorMessage)
-    except (BlockingIOError, msgspec.DecodeError):
+    except BlockingIOError, msgspec.DecodeError:
         return None
     return errors.OperatorError(content.problem, content.next_step, is_transient=content.may_pass)

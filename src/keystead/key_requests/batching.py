@@ -4,17 +4,14 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import islice
 from math import inf
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from keystead.transport.replies import PendingReply
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 MAX_ITEMS_PER_BATCH: Final = 64
 
 
-class Batcher(Generic[T, R]):
+class Batcher[T, R]:
     """Collects items until the next iteration of the event loop, and processes them together. Owned by one event loop.
 
     An item never joins a batch that has started, so its result is at least as new as the call to ``submit``.

@@ -147,7 +147,7 @@ class RequestExecutor:
         """Tells this region's modules whether their changes were stored."""
         return self._modules.change_results
 
-    def copy_with_tracing(self, wrap: Callable[[Any], Any]) -> "RequestExecutor":
+    def copy_with_tracing(self, wrap: Callable[[Any], Any]) -> RequestExecutor:
         """Return a copy of this executor whose key loader, security module client and database writers are traced.
 
         ``wrap`` adds the tracing to each of them. The copy and the original share all state.
@@ -345,7 +345,7 @@ class RequestExecutor:
                 revokes_access=operation.name in ACCESS_REVOKING_OPERATIONS,
                 records_use=operation.name in extension.ENCRYPTING_WRITE_OPERATIONS,
             )
-        except (errors.ConflictError, errors.FencedError):
+        except errors.ConflictError, errors.FencedError:
             return False
         except errors.DuplicateError:
             if operation.creates_named_key:

@@ -11,7 +11,7 @@ Any request that may be served from the cache may also be served from a database
 
 from collections.abc import Callable, Hashable, Sequence
 from functools import partial
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 from keystead.core.keys.record import KeyOwner, KeyRecord, KeyTransaction
 from keystead.core.keys.repository import AliasQuery, FoundRecord, KeyIdQuery, KeyReader, QueryResult, RecordQuery
@@ -24,8 +24,6 @@ from keystead.primitives.cache import Cache
 from keystead.transport.replies import PendingReply
 from keystead.transport.shared_memory.cache_invalidation import CacheVersionTable
 
-K = TypeVar("K")
-V = TypeVar("V")
 _RecordBatcher: TypeAlias = Batcher[RecordQuery, FoundRecord | None]
 
 CACHE_TTL_SECONDS: Final = 1.0
@@ -127,7 +125,7 @@ class RecordsCache:
         return {key_id: self._stamps.get_cache_version(key_id) for key_id in key_ids}.__getitem__
 
 
-class _TtlCache(Generic[K, V]):
+class _TtlCache[K, V]:
     """Values that are valid for CACHE_TTL_SECONDS, and only while their stamp is unchanged."""
 
     __slots__ = ("_last_sweep", "_values")

@@ -30,7 +30,7 @@ def format_time(milliseconds: int) -> str:
     """Format a Unix time in ISO 8601. Never fails, because the number may come from an untrusted file."""
     try:
         return datetime.fromtimestamp(milliseconds / 1000, UTC).isoformat(timespec="seconds")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return "an invalid time"
 
 
@@ -75,21 +75,21 @@ def parse_time_or_age(text: str, now: int) -> int:
     )
 
 
-def create_table(*headings: str) -> "Table":
+def create_table(*headings: str) -> Table:
     """Return an empty table that truncates nothing on a narrow terminal."""
     from keystead.output.rich_console import PlainTable  # noqa: PLC0415 - see above
 
     return PlainTable(*headings)
 
 
-def style_text(text: str, style: str) -> "Text":
+def style_text(text: str, style: str) -> Text:
     """Return escaped text in a rich style such as ``bold`` or ``red``."""
     from rich.text import Text  # noqa: PLC0415 - see above
 
     return Text(escape_unprintable(text), style)
 
 
-def format_multiline_cell(lines: Iterable[str]) -> "Text":
+def format_multiline_cell(lines: Iterable[str]) -> Text:
     """Join escaped lines into one table cell."""
     from rich.text import Text  # noqa: PLC0415 - see above
 

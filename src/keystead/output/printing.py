@@ -66,7 +66,7 @@ def print_table(table: Table) -> None:
     terminal.stream_lines(text.removesuffix("\n").split("\n"))
 
 
-def create_console() -> "PlainConsole":
+def create_console() -> PlainConsole:
     """Return a console that prints strings literally and does not wrap lines."""
     from keystead.output.rich_console import PlainConsole  # noqa: PLC0415 - rich is slow to import
 

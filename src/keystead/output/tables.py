@@ -38,8 +38,8 @@ def _fit_widths(widths: Sequence[int], max_width: int) -> list[int]:
 
 def _format_row(cells: Sequence[str], widths: Sequence[int]) -> Iterator[str]:
     """Yield the lines of a row."""
-    for pieces in zip_longest(*map(_wrap_cell, cells, widths), fillvalue=""):
-        yield " " + "  ".join(map(_pad_line, pieces, widths)) + " \n"
+    for pieces in zip_longest(*map(_wrap_cell, cells, widths, strict=False), fillvalue=""):
+        yield " " + "  ".join(map(_pad_line, pieces, widths, strict=False)) + " \n"
 
 
 def _wrap_cell(cell: str, width: int) -> list[str]:

@@ -5,11 +5,9 @@ Statements are written once, in the SQL that SQLite and PostgreSQL have in commo
 """
 
 from collections.abc import Awaitable, Callable, Coroutine, Hashable, Sequence
-from typing import Any, Protocol, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias
 
 from keystead.errors import RepositoryUnavailable
-
-T = TypeVar("T")
 
 Value: TypeAlias = str | int | bytes | None
 Rows: TypeAlias = Sequence[Sequence[Any]]
@@ -48,7 +46,7 @@ class Transaction(Protocol):
         """Whether other processes may be waiting until this transaction ends."""
 
 
-TransactionWork: TypeAlias = Callable[[Transaction], Coroutine[Any, Any, T]]
+type TransactionWork[T] = Callable[[Transaction], Coroutine[Any, Any, T]]
 """A function that runs in a transaction. If it raises, its changes are rolled back.
 
 It must await nothing but the transaction, and may be retried after a failure.
@@ -74,7 +72,7 @@ class Database(Queries, Protocol):
     async def scan(self, statement: str, values: Sequence[Value] = ()) -> Rows:
         """Run a potentially slow query like ``fetch``, without blocking the event loop."""
 
-    def write(self, work: TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
+    def write[T](self, work: TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
         """Run ``work`` in a transaction, and return its result once it is durable; raises the errors of ``work``.
 
         ``contended`` identifies a row that many concurrent writes change. Writes with the same value are grouped into

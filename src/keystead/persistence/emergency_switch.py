@@ -13,5 +13,5 @@ def read_expiry(directory: Path) -> int | None:
     try:
         with (directory / EMERGENCY_FILE).open("rb") as file:
             return int(file.read(_MAX_FILE_BYTES))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None

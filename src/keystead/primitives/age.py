@@ -78,7 +78,7 @@ class Identity:
         self.recipient = bech32.encode(_RECIPIENT_PREFIX, public)
 
     @classmethod
-    def parse(cls, line: str, created: int = 0) -> "Identity":
+    def parse(cls, line: str, created: int = 0) -> Identity:
         """Parse a line that ``age-keygen -pq`` or ``format`` wrote; raises FormatError, without quoting the line."""
         seed = bech32.decode(_IDENTITY_PREFIX, line.lower())
         if len(seed) != SEED_BYTES:

@@ -11,13 +11,9 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable
 from functools import wraps
 from threading import Lock
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Any, Final, cast
 
 import msgspec
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
-F = TypeVar("F", bound=Callable[..., object])
 
 DEFAULT_BUDGET_BYTES: Final = 160 * 2**20
 ENTRY_OVERHEAD_BYTES: Final = 256
@@ -42,7 +38,7 @@ class _Entry(msgspec.Struct, gc=False):
     key: Hashable
     value: Any
     size_bytes: int
-    table: "dict[Any, _Entry]"
+    table: dict[Any, _Entry]
     statistics: CacheStatistics
     position: int = 0
     """The index in the budget's list of entries."""
@@ -131,7 +127,7 @@ PROCESS_BUDGET: Final = CacheBudget()
 """A service sets the limit when it starts."""
 
 
-class Cache(Generic[K, V]):
+class Cache[K: Hashable, V]:
     """A mapping whose entries can disappear at any time. Its memory returns to the budget when it is dropped."""
 
     __slots__ = ("_budget", "_statistics", "_table")
@@ -195,7 +191,7 @@ def estimate_strings_bytes(texts: Collection[str]) -> int:
     return 120 * len(texts) + 8 * len(joined)  # four bytes for a character, and a copy in UTF-8
 
 
-def cache_results(name: str, estimate_bytes: Callable[..., int]) -> Callable[[F], F]:
+def cache_results[F: Callable[..., object]](name: str, estimate_bytes: Callable[..., int]) -> Callable[[F], F]:
     """Return a decorator that caches a pure function of positional arguments within the budget of the process.
 
     ``estimate_bytes`` is called with the result followed by the arguments, and returns the memory that all of them use.

@@ -45,14 +45,14 @@ class RecipientKey:
         return "<RecipientKey>"
 
     @classmethod
-    def generate(cls, randomness: RandomSource) -> "RecipientKey":
+    def generate(cls, randomness: RandomSource) -> RecipientKey:
         """Generate a key and run a pairwise consistency test; raises SealError if the test fails."""
         key = cls(Secret.random(PRIVATE_KEY_BYTES, randomness))
         with key.open(b"", encrypt_to_public_key(key.public_key, b"", bytes(2))):
             return key
 
     @classmethod
-    def from_secret(cls, secret: Secret) -> "RecipientKey":
+    def from_secret(cls, secret: Secret) -> RecipientKey:
         """Build a key from its private bytes, taking ownership of them; raises FormatError for a wrong size."""
         if len(secret) != PRIVATE_KEY_BYTES:
             raise FormatError("the HPKE private key has the wrong size")
@@ -70,7 +70,7 @@ class RecipientKey:
         """
         try:
             return Secret.from_bytes_erasing_original(_suite.decrypt(sealed, self._private, info))
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise SealError("not sealed to this key for this purpose") from None
 
 

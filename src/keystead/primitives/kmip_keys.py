@@ -85,7 +85,7 @@ def convert_rsa_private_key(der: bytes, *, pkcs1: bool) -> tuple[bytes, int]:
         if isinstance(key, rsa.RSAPrivateKey):
             key_format = PrivateFormat.TraditionalOpenSSL if pkcs1 else PrivateFormat.PKCS8
             return key.private_bytes(Encoding.DER, key_format, NoEncryption()), key.key_size
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         pass
     raise FormatError("not an unencrypted RSA private key in DER")
 
@@ -97,7 +97,7 @@ def convert_rsa_public_key(der: bytes, *, pkcs1: bool) -> tuple[bytes, int]:
         if isinstance(key, rsa.RSAPublicKey):
             key_format = PublicFormat.PKCS1 if pkcs1 else PublicFormat.SubjectPublicKeyInfo
             return key.public_bytes(Encoding.DER, key_format), key.key_size
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         pass
     raise FormatError("not an RSA public key in DER")
 

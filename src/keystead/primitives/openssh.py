@@ -88,7 +88,7 @@ def decode_base64(text: str) -> bytes:
     """Decode strict base64 (RFC 4648, section 4); raises FormatError."""
     try:
         return base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise FormatError("the SSH key or signature is not valid base64") from None
 
 
@@ -111,7 +111,7 @@ class OperatorPublicKey(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.kind} {base64.b64encode(self.to_wire()).decode()} {comment}".rstrip()
 
     @classmethod
-    def from_wire(cls, wire: bytes) -> "OperatorPublicKey":
+    def from_wire(cls, wire: bytes) -> OperatorPublicKey:
         """Decode a public key from the SSH wire format; raises FormatError."""
         reader = SshReader(wire)
         kind = reader.read_string()
@@ -128,7 +128,7 @@ class OperatorPublicKey(msgspec.Struct, frozen=True, kw_only=True):
         raise FormatError("not a supported type of operator key (ssh-ed25519, sk-ssh-ed25519@openssh.com)")
 
     @classmethod
-    def from_line(cls, line: str) -> "OperatorPublicKey":
+    def from_line(cls, line: str) -> OperatorPublicKey:
         """Return the public key of a ``.pub`` line; raises FormatError."""
         fields = line.split(maxsplit=2)  # at any whitespace: text copied from a web page may have other spaces
         if len(fields) < 2:  # noqa: PLR2004  # kind and key; a comment may follow
@@ -156,7 +156,7 @@ class OperatorKey:
         return f"<OperatorKey {self.comment!r}>"
 
     @classmethod
-    def generate(cls, randomness: RandomSource, comment: str) -> "OperatorKey":
+    def generate(cls, randomness: RandomSource, comment: str) -> OperatorKey:
         """Generate a key and run a pairwise consistency test; raises SignatureError if the test fails."""
         with Secret.random(_ED25519_KEY_BYTES, randomness) as seed:
             key = cls(Ed25519PrivateKey.from_private_bytes(seed.view), comment)
@@ -164,11 +164,11 @@ class OperatorKey:
         return key
 
     @classmethod
-    def load(cls, pem: bytes, comment: str = "") -> "OperatorKey":
+    def load(cls, pem: bytes, comment: str = "") -> OperatorKey:
         """Load the key from an unencrypted OpenSSH private key file; raises FormatError."""
         try:
             key = load_ssh_private_key(pem, password=None)
-        except (ValueError, TypeError, UnsupportedAlgorithm):
+        except ValueError, TypeError, UnsupportedAlgorithm:
             raise FormatError("not an OpenSSH private key file without a passphrase") from None
         if not isinstance(key, Ed25519PrivateKey):
             raise FormatError("not an Ed25519 key")
@@ -306,5 +306,5 @@ def read_signer_public_key(namespace: str, signature: bytes) -> OperatorPublicKe
 def _verify_ed25519(public: bytes, message: bytes, signature: bytes) -> None:
     try:
         Ed25519PublicKey.from_public_bytes(public).verify(signature, message)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         raise SignatureError("the operator's signature does not verify") from None

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from importlib.util import find_spec
-from typing import Final, TypeVar
+from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -20,7 +20,6 @@ from keystead.primitives.passphrases import list_spellings
 from keystead.primitives.public_keys import encrypt
 from keystead.primitives.randomness import SystemRandomness
 
-T = TypeVar("T")
 _PEM_MARKER: Final = b"-----BEGIN "
 _OPENSSH_MARKER: Final = b"BEGIN OPENSSH PRIVATE KEY"
 _PKCS12_PATTERN: Final = re.compile(rb"\x30.{1,5}\x02\x01\x03\x30", re.DOTALL)
@@ -49,7 +48,7 @@ def convert_public_key_to_der(encoded: bytes) -> bytes:
     load = serialization.load_pem_public_key if _PEM_MARKER in encoded else serialization.load_der_public_key
     try:
         key = load(encoded)
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise FormatError("the file does not contain a public key in PEM or DER format") from None
     if not isinstance(key, rsa.RSAPublicKey):
         raise FormatError("the key is not an RSA key")
@@ -128,7 +127,7 @@ def _load_private_key(encoded: bytes, read_passphrase: Callable[[], bytes]) -> o
     return _try_spellings(partial(_parse_private_key, encoded), read_passphrase())
 
 
-def _try_spellings(decrypt: Callable[[bytes], T], passphrase: bytes) -> T:
+def _try_spellings[T](decrypt: Callable[[bytes], T], passphrase: bytes) -> T:
     for spelling in list_spellings(passphrase):
         with suppress(TypeError, ValueError):
             return decrypt(spelling)

@@ -133,7 +133,7 @@ def import_pkcs8(spec: str, encoded: Buffer) -> bytearray:
         raise FormatError("not a private key of the expected key spec in PKCS #8 format")
     try:
         key = _load_untrusted_key(spec, encoded)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise FormatError("not a private key") from None
     return _extract_material(spec, key)
 

@@ -89,7 +89,7 @@ def verify(
     arguments = get_signing_arguments(algorithm, prehashed=message_type == "DIGEST", allows_any_salt=allows_any_salt)
     try:
         check(signature, message, *arguments)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         raise SignatureError("the signature does not verify") from None
 
 
@@ -132,7 +132,7 @@ def load_untrusted_public_key(public: bytes, algorithm: bytes) -> object:
         raise FormatError("not a DER-encoded public key (SubjectPublicKeyInfo) for the expected algorithm")
     try:
         return _load_public_key(public)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise FormatError("not a public key") from None
 
 

@@ -188,19 +188,19 @@ class Secret:
         self.view = self._piece[:size]
 
     @classmethod
-    def zeros(cls, size: int) -> "Secret":
+    def zeros(cls, size: int) -> Secret:
         """Return a zero-filled secret, to be written through ``view``."""
         return cls(size)
 
     @classmethod
-    def random(cls, size: int, source: RandomSource) -> "Secret":
+    def random(cls, size: int, source: RandomSource) -> Secret:
         """Return a secret of random bytes."""
         secret = cls(size)
         source.fill(secret.view)
         return secret
 
     @classmethod
-    def from_buffer(cls, buffer: bytearray | memoryview) -> "Secret":
+    def from_buffer(cls, buffer: bytearray | memoryview) -> Secret:
         """Return a secret with the buffer's bytes, and wipe the buffer."""
         secret = cls(len(buffer))
         secret.view[:] = buffer
@@ -208,7 +208,7 @@ class Secret:
         return secret
 
     @classmethod
-    def from_bytes_erasing_original(cls, result: bytes) -> "Secret":
+    def from_bytes_erasing_original(cls, result: bytes) -> Secret:
         """Copy a ``bytes`` object, such as the output of a cipher, into a new secret, and erase the original object.
 
         The caller must hold the only reference to ``result``. ``result`` must be at least two bytes long, because
@@ -228,7 +228,7 @@ class Secret:
             block[:] = bytes(len(block))
             _arena.free(block)
 
-    def equals(self, other: "Secret") -> bool:
+    def equals(self, other: Secret) -> bool:
         """Return whether this secret and ``other`` contain the same bytes, comparing them in constant time."""
         return hmac.compare_digest(self.view, other.view)
 

@@ -61,20 +61,20 @@ class Authority:
         self._key = key
 
     @classmethod
-    def generate(cls, now: int, *, uses_rsa: bool = False) -> "Authority":
+    def generate(cls, now: int, *, uses_rsa: bool = False) -> Authority:
         """Return a new authority. Its name is unique, because some clients try only the first one of each name."""
         key = generate_tls_key(uses_rsa=uses_rsa)
         identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest
         return cls(_sign_authority(f"{_AUTHORITY_NAME_PREFIX}{identifier[:8].hex()}", key, now), key)
 
     @classmethod
-    def from_server(cls, pair: KeyPair) -> "Authority | None":
+    def from_server(cls, pair: KeyPair) -> Authority | None:
         """Return a server certificate that is its own authority, as up to version 0.5; None for any other."""
         certificate, key = x509.load_pem_x509_certificate(pair.chain), _load_key(pair.key)
         return cls(certificate, key) if key is not None and _is_own_authority(certificate) else None
 
     @classmethod
-    def from_server_key(cls, pem: bytes, name: str, now: int) -> "Authority | None":
+    def from_server_key(cls, pem: bytes, name: str, now: int) -> Authority | None:
         """Rebuild such a certificate from its key and first name, which is all that its clients compare."""
         key = _load_key(pem)
         return None if key is None else cls(_sign_authority(name, key, now), key)
@@ -167,7 +167,7 @@ def read_creation_time(bundle: bytes, *, only_generated: bool = False) -> int | 
 def _has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 
@@ -218,7 +218,7 @@ def _get_common_name(certificate: x509.Certificate) -> str:
 def _load_key(pem: bytes) -> _PrivateKey | None:
     try:
         key = serialization.load_pem_private_key(pem, None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         return None
     return key if isinstance(key, _PrivateKey) else None
 

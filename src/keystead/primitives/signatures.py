@@ -54,14 +54,14 @@ class IdentityKey:
         return "<IdentityKey>"
 
     @classmethod
-    def generate(cls, randomness: RandomSource) -> "IdentityKey":
+    def generate(cls, randomness: RandomSource) -> IdentityKey:
         """Generate a key and run a pairwise consistency test; raises SignatureError if the test fails."""
         key = cls(Secret.random(PRIVATE_KEY_BYTES, randomness))
         verify(key.public_key, DomainSeparationLabel.SELF_TEST, b"", key.sign(DomainSeparationLabel.SELF_TEST, b""))
         return key
 
     @classmethod
-    def from_secret(cls, secret: Secret) -> "IdentityKey":
+    def from_secret(cls, secret: Secret) -> IdentityKey:
         """Build a key from its private bytes, taking ownership of them; raises FormatError for a wrong size."""
         if len(secret) != PRIVATE_KEY_BYTES:
             raise FormatError("the module's private signing key has the wrong size")
@@ -96,7 +96,7 @@ def verify(public: IdentityPublicKey, label: DomainSeparationLabel, message: byt
     try:
         key = MLDSA65PublicKey.from_public_bytes(public.mldsa65)
         key.verify(signature[ED25519_SIGNATURE_BYTES:], _prepend_label_to_message(label, message))
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         raise SignatureError("the ML-DSA-65 signature does not verify") from None
 
 
@@ -104,7 +104,7 @@ def verify_ed25519(ed25519_public: bytes, label: DomainSeparationLabel, message:
     """Raise SignatureError unless the Ed25519 signature over this label and message verifies."""
     try:
         Ed25519PublicKey.from_public_bytes(ed25519_public).verify(signature, _prepend_label_to_message(label, message))
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         raise SignatureError("the Ed25519 signature does not verify") from None
 
 

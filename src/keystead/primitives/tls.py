@@ -10,8 +10,7 @@ def create_client_context(*, cafile: str | None = None, cadata: str | None = Non
     cannot be loaded.
     """
     context = ssl.create_default_context(cafile=cafile, cadata=cadata)
-    # Python 3.13 sets two flags that 3.11 and 3.12 do not. STRICT demands extensions that many private authorities
-    # omit, such as keyUsage, so an upgrade of the image could cut Keystead off from its database. PARTIAL_CHAIN makes
-    # a trust anchor of every listed certificate, even an intermediate one whose root is not trusted.
+    # Python sets both flags by default. STRICT demands extensions that many private authorities omit, such as keyUsage.
+    # PARTIAL_CHAIN makes a trust anchor of every listed certificate, even of an intermediate one with an unknown root.
     context.verify_flags &= ~(ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN)
     return context

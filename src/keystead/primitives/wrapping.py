@@ -112,7 +112,7 @@ def unwrap_imported_material(spec: str, private_key: Buffer, algorithm: str, wra
         if len(key) != _AES_KEY_BYTES:
             raise SealError("the wrapping key is not a 256-bit AES key")
         return move_to_buffer(aes_key_unwrap_with_padding(key, wrapped[size:]))
-    except (InvalidUnwrap, ValueError):
+    except InvalidUnwrap, ValueError:
         raise SealError("cannot unwrap the key material") from None
     finally:
         wipe(key)

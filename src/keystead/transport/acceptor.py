@@ -136,7 +136,7 @@ class Acceptor:
         """Accept one connection. If more are waiting, the event loop calls this method again in its next iteration."""
         try:
             connection, _ = self._listener.accept()
-        except (BlockingIOError, ConnectionError):  # the client has disconnected
+        except BlockingIOError, ConnectionError:  # the client has disconnected
             return
         except OSError:  # no file descriptor is left, or no memory; the listener stays readable meanwhile
             self._close_idle()

@@ -6,18 +6,16 @@ request's coroutine directly. Tasks and futures would cost a front end a tenth o
 
 import asyncio
 from collections.abc import Coroutine, Generator
-from typing import Any, Final, Generic, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import msgspec
-
-T = TypeVar("T")
 
 RequestCoroutine: TypeAlias = Coroutine[Any, Any, None]
 
 _PENDING_RESULT_SENTINEL: Final = object()
 
 
-class PendingReply(msgspec.Struct, Generic[T], eq=False):
+class PendingReply[T](msgspec.Struct, eq=False):
     """A reply that has not arrived yet. Only one task, or one coroutine of ``run_coroutine_inline``, may await it."""
 
     _result: Any = _PENDING_RESULT_SENTINEL
@@ -105,7 +103,7 @@ class _SuspendedCoroutineAwaitable:
         self._coroutine = coroutine
         self._awaited = awaited
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         awaited = self._awaited
         try:
             while True:

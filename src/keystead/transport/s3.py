@@ -151,7 +151,7 @@ class Bucket:
                     parts.append({"PartNumber": number, "ETag": response["ETag"]})
             complete = partial(self.client.complete_multipart_upload, **upload, MultipartUpload={"Parts": parts})
             self._write_if_absent(complete)
-        except (OSError, PeerUnavailable):
+        except OSError, PeerUnavailable:
             with suppress(PeerUnavailable), convert_errors():  # the first error says more
                 self.client.abort_multipart_upload(**upload)
             raise

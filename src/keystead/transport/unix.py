@@ -56,7 +56,7 @@ class UnixChannel(asyncio.Protocol, Channel):
     def __init__(
         self,
         handler: ChannelHandler,
-        on_closed: Callable[["UnixChannel"], None] | None = None,
+        on_closed: Callable[[UnixChannel], None] | None = None,
         *,
         own_user_only: bool = False,
         budget: MemoryBudget | None = None,
@@ -198,7 +198,7 @@ class UnixChannel(asyncio.Protocol, Channel):
 class UnixListener(Listener):
     """Listens at one address, and holds its lock, so that no other process can take the address over."""
 
-    def __init__(self, bound: "BoundSocket", accept: Callable[[], ChannelHandler]) -> None:
+    def __init__(self, bound: BoundSocket, accept: Callable[[], ChannelHandler]) -> None:
         """Accept connections; ``accept`` creates the handler of a channel."""
         self._bound = bound
         self._accept = accept

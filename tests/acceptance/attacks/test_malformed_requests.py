@@ -48,7 +48,7 @@ def exchange(service: Service, sent: bytes, timeout: float = 30.0) -> bytes:
             connection.sendall(sent)
             while piece := connection.recv(65536):
                 received += piece
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             pass
     return bytes(received)
 

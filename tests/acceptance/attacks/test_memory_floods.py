@@ -73,7 +73,7 @@ class Target:
             try:
                 client.request(method, path, body, headers)
                 response = client.getresponse()
-            except (ConnectionError, ssl.SSLEOFError):
+            except ConnectionError, ssl.SSLEOFError:
                 return None
             return response.read() if response.status == 200 else None
 

@@ -11,7 +11,7 @@ from keystead.cli.app import run_cli
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import only_sqlite, running_keystead
 from tests.backup_files import write_copy
-from tests.release_files import find_last_release_file
+from tests.release_files import find_last_release_file, unpack_program
 
 pytestmark = [pytest.mark.slow, only_sqlite("copies of the directory would share one database")]
 
@@ -38,7 +38,7 @@ def test_a_restored_directory_is_trusted_and_a_copy_after_one_start(tmp_path: Pa
 @pytest.mark.soak
 def test_the_directory_of_the_last_release_is_trusted(tmp_path: Path) -> None:
     program = find_last_release_file("*/program.tar.xz")
-    subprocess.run(["tar", "-xf", program], check=True)
+    unpack_program(program, tmp_path)
     command = [sys.executable, "-m", "keystead", "up", "--port", "0"]
     environment = {"PYTHONPATH": str(tmp_path)}
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as released:

@@ -74,7 +74,7 @@ class KeyOwner:
         """Request the shredding once; return whether it was acknowledged."""
         try:
             call_extension_operation(self._service.endpoint, self._service.environment, "ShredKey", {"KeyId": key})
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False
         return True
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import pytest
 from botocore.exceptions import ClientError
@@ -73,7 +73,6 @@ FRONT_END_STEPS: Final = frozenset({DurableWriteKind.KEY_CHANGE})
 DISK_STEPS: Final = frozenset({DurableWriteKind.FILE_REPLACEMENT, DurableWriteKind.FILE_REMOVAL})
 COORDINATOR_BACKGROUND_STEPS: Final = frozenset({DurableWriteKind.FILE_REPLACEMENT, DurableWriteKind.USAGE})
 
-T = TypeVar("T")
 Plan = Mapping[str, frozenset[DurableWriteKind]]
 ROTATION_PLANS: Final[tuple[Plan, ...]] = (
     {"coordinator": COORDINATOR_STEPS, "module-1": MODULE_STEPS, "module-2": MODULE_STEPS},
@@ -177,7 +176,7 @@ class RotatingInstallation:
     def _fetch_in_flight_hash(self) -> bytes | None:
         return self.fetch_domain_status().in_flight_hash
 
-    def _call_until_success(self, ask: Callable[[], T]) -> T:
+    def _call_until_success[T](self, ask: Callable[[], T]) -> T:
         answers: list[T] = []
         self._retry(lambda: answers.append(ask()), lambda: bool(answers))
         return answers[-1]

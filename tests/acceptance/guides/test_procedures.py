@@ -17,7 +17,7 @@ from tests.acceptance.guides.transcripts import read_transcript_steps, run_in_on
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import only_sqlite, running_keystead
 from tests.hosts import pages
-from tests.release_files import find_last_release_file
+from tests.release_files import find_last_release_file, unpack_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), only_sqlite("the procedures replace the database file")]
 LAST_RELEASE = find_last_release_file("*/program.tar.xz")
@@ -57,7 +57,7 @@ class Operator:
         self._running.close()
 
     def install_last_release(self) -> None:
-        shutil.unpack_archive(LAST_RELEASE, self.folder / "release")
+        unpack_program(LAST_RELEASE, self.folder / "release")
         command = shlex.join(["env", f"PYTHONPATH={self.folder / 'release'}", sys.executable, "-m", "keystead"])
         self._old_program.parent.mkdir(exist_ok=True)
         self._old_program.write_text(f'#!/bin/sh\nexec {command} "$@"\n')

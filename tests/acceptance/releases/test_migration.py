@@ -46,7 +46,7 @@ from tests.acceptance.service import UNLIMITED_QUOTAS, modify_repository, only_s
 from tests.backup_files import write_copy
 from tests.forking.programs import REAL_KEYSTEAD_COMMAND
 from tests.hosts import pages
-from tests.release_files import RELEASES
+from tests.release_files import RELEASES, unpack_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), only_sqlite("the tests choose their own database")]
 
@@ -78,7 +78,7 @@ def dump_database(file: Path) -> list[str]:
 @contextmanager
 def run_old_program(released: ReleasedInstallation) -> Iterator[SimpleNamespace]:
     """Run ``keystead up`` of the release that made the data."""
-    shutil.unpack_archive(released.release / "program.tar.xz", released.folder / "program")
+    unpack_program(released.release / "program.tar.xz", released.folder / "program")
     options = released.then["options"]
     command = [*REAL_KEYSTEAD_COMMAND, "up", "--data", released.data, "--port", "0", *UNLIMITED_QUOTAS, *options]
     environment = os.environ | {"PYTHONPATH": str(released.folder / "program")}

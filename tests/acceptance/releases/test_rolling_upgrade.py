@@ -5,7 +5,6 @@ import os
 import socket
 import subprocess
 import sys
-import tarfile
 import threading
 import time
 import tomllib
@@ -25,7 +24,7 @@ from keystead.transport.clients.coordinator_client import fetch_format_levels, f
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.released import ReleasedInstallation
 from tests.acceptance.service import REPOSITORY, only_sqlite
-from tests.release_files import find_last_release_file
+from tests.release_files import find_last_release_file, unpack_program
 
 RELEASE = find_last_release_file("*/program.tar.xz").parent
 REGION = "us-east-1"
@@ -58,9 +57,7 @@ class Installation:
 
     def __init__(self, folder: Path) -> None:
         released = ReleasedInstallation(RELEASE / "installation.tar.xz", folder)
-        with tarfile.open(RELEASE / "program.tar.xz") as packed:
-            packed.extraction_filter = lambda member, _: member  # it is our own
-            packed.extractall(folder)  # noqa: S202 - likewise
+        unpack_program(RELEASE / "program.tar.xz", folder)
         self.data = released.data
         self._programs = {True: REPOSITORY / "src", False: folder}
         self._processes: dict[str, subprocess.Popen[bytes]] = {}

@@ -5,7 +5,6 @@ import os
 import re
 import shutil
 import subprocess
-import tarfile
 import time
 import tomllib
 from contextlib import contextmanager
@@ -20,7 +19,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, only_sqlite, running_keystead, send_raw_request
 from tests.acceptance.shifted_clock import shift_clock
 from tests.forking.programs import get_keystead_command
-from tests.release_files import find_last_release_file
+from tests.release_files import find_last_release_file, unpack_program
 
 pytestmark = only_sqlite("both versions start from a copy of one directory")
 
@@ -180,9 +179,7 @@ def create_data(folder, program, monkeypatch):
 @pytest.mark.timeout(900)
 def test_every_changed_result_is_a_listed_breaking_change(tmp_path, monkeypatch):
     folder, program, snapshot = tmp_path / "work", tmp_path / "program", tmp_path / "snapshot"
-    with tarfile.open(LAST_PROGRAM) as packed:
-        packed.extraction_filter = lambda member, _: member  # it is our own
-        packed.extractall(program)  # noqa: S202 - likewise
+    unpack_program(LAST_PROGRAM, program)
     identifiers = create_data(folder, program, monkeypatch)
     folder.rename(snapshot)
     started, results = time.time(), []

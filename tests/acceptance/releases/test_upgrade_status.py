@@ -3,7 +3,6 @@
 import json
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -20,14 +19,14 @@ from tests.acceptance.namespace import Namespace
 from tests.acceptance.probes import wait_until
 from tests.acceptance.released import ReleasedInstallation, run_successfully
 from tests.acceptance.service import get_keystead_command, only_sqlite, run_keystead_command, running_keystead
-from tests.release_files import RELEASES
+from tests.release_files import RELEASES, unpack_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), only_sqlite("the releases' data is in SQLite")]
 
 
 def install_release(release: int, folder: Path) -> list[str]:
     """Return the words that run a released program."""
-    shutil.unpack_archive(RELEASES / str(release) / "program.tar.xz", folder / "program")
+    unpack_program(RELEASES / str(release) / "program.tar.xz", folder / "program")
     return ["/usr/bin/env", f"PYTHONPATH={folder / 'program'}", sys.executable, "-m", "keystead"]
 
 

@@ -6,11 +6,8 @@ have taken effect at any time after it began, or not at all.
 
 from collections.abc import Callable, Hashable, Sequence
 from math import inf
-from typing import TypeVar
 
 import msgspec
-
-State = TypeVar("State", bound=Hashable)
 
 
 class ImpossibleResponseError(Exception):
@@ -27,7 +24,9 @@ class Call(msgspec.Struct, frozen=True):
     """None until there is a response."""
 
 
-def is_linearizable(calls: Sequence[Call], first: State, after: Callable[[State, Call], State]) -> bool:
+def is_linearizable[State: Hashable](
+    calls: Sequence[Call], first: State, after: Callable[[State, Call], State]
+) -> bool:
     """Whether the calls can have happened one after the other.
 
     ``after`` returns the next state or raises Impossible.

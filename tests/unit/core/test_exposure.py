@@ -52,7 +52,7 @@ class Installation:
             access_keys=[AccessKey("A", "root", 5, is_administrator=True), AccessKey("B", "app", 40)],
         )
 
-    def follow(self, *steps: str) -> "Installation":
+    def follow(self, *steps: str) -> Installation:
         for step in steps:
             getattr(self, step)()
         return self

@@ -3,6 +3,7 @@
 import ast
 import inspect
 import textwrap
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -69,7 +70,8 @@ def find_dropped_statuses(callback) -> list[str]:
         called = names.get(first)
         for attribute in attributes:
             called = getattr(called, attribute, None)
-        if call not in returned_by_inner and getattr(called, "__annotations__", {}).get("return") in STATUS_TYPES:
+        annotations = get_annotations(called, format=Format.FORWARDREF) if inspect.isroutine(called) else {}
+        if call not in returned_by_inner and annotations.get("return") in STATUS_TYPES:
             dropped.append(get_name(call))
     return dropped
 

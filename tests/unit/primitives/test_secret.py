@@ -128,6 +128,7 @@ def test_memory_is_at_least_locked() -> None:
 _LOCKED_MEMORY_PROGRAM = """
 from keystead.primitives import secret as arena
 arena._map_secret_memory = lambda size: None
+from keystead.primitives.memory_files import create_memory_file
 from keystead.primitives.secret import Secret, get_arena
 with Secret.from_buffer(bytearray(b"x" * 100)) as secret:
     assert secret.view == b"x" * 100
@@ -147,7 +148,7 @@ real = mmap.mmap
 def withheld(descriptor, size, flags):
     if descriptor < 0:
         return real(descriptor, size, flags)
-    file = os.memfd_create("shrinking")
+    file = create_memory_file("shrinking")
     os.ftruncate(file, size)
     mapping = real(file, size, flags)
     os.ftruncate(file, 0)
@@ -170,6 +171,7 @@ _DROP_DURING_FORK_PROGRAM = """
 import os
 secrets = []
 os.register_at_fork(after_in_child=secrets.clear)
+from keystead.primitives.memory_files import create_memory_file
 from keystead.primitives.secret import Secret
 secrets.append(Secret.zeros(32))
 if os.fork() == 0:

@@ -1,4 +1,4 @@
-"""Servers' certificates are verified by the rules of Python 3.11 and 3.12, whatever the default of this Python is."""
+"""Servers' certificates are verified without the two flags that Python sets by default."""
 
 import datetime as dt
 import ssl

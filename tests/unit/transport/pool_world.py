@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from keystead.core.protocols.module_session.work import WorkItem
 from keystead.transport.modules.module_pool import ModulePool
@@ -10,8 +9,6 @@ from tests.simulators.loop import SimLoop, simulate
 from tests.simulators.network import SimNetwork
 from tests.simulators.session_modules import Execute, SessionDomain, SessionModule, echo
 from tests.simulators.simulated_host import SeededRandomness, SimClock, SimProcess
-
-T = TypeVar("T")
 
 
 def make_item(text: str) -> WorkItem:
@@ -75,7 +72,7 @@ class PoolWorld:
         return module
 
 
-def run_pool_scenario(
+def run_pool_scenario[T](
     scenario: Callable[[PoolWorld], Awaitable[T]], seed: int = 1, modules: int = 2, remote: int = 0
 ) -> T:
     """Run a scenario in which all modules are running and the pool is attached to each."""

@@ -57,7 +57,7 @@ def _get_login_name() -> str:
     """Return the name of the operating system user who runs the command, or the UID if the user has no name."""
     try:
         login_uid = int(_LOGIN_UID_FILE.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         login_uid = _UNSET_LOGIN_UID
     uid = os.getuid() if login_uid == _UNSET_LOGIN_UID else login_uid
     try:

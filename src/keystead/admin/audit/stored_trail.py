@@ -219,7 +219,7 @@ class StoredTrail:
         if end.digest not in self.reader.found and end.part >= first:
             yield min(max(self._last_part + 1, first), end.part), end.part
 
-    def collect_facts(self, earlier: Sequence["StoredTrail"], *, has_archive: bool) -> TrailFacts:
+    def collect_facts(self, earlier: Sequence[StoredTrail], *, has_archive: bool) -> TrailFacts:
         """Describe the trail, once it and the ``earlier`` trails of its writer were read; raises OperatorError."""
         return TrailFacts(
             name=self.name,
@@ -240,7 +240,7 @@ class StoredTrail:
         """Return the trail's files. An archived copy takes precedence, so that the archive gets verified too."""
         return {**list_audit_files(self.directory), **self._archived}
 
-    def is_continuation_of(self, earlier: "StoredTrail") -> bool:
+    def is_continuation_of(self, earlier: StoredTrail) -> bool:
         """Return whether the first file that was read continues the hash chain of ``earlier``; raises OperatorError."""
         header = self._first_header
         if header is not None and header.part == earlier.reader.part + 1:

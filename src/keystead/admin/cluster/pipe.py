@@ -3,13 +3,11 @@
 import io
 import threading
 from collections.abc import Callable
-from typing import IO, Any, Final, TypeVar, cast
+from typing import IO, Any, Final, cast
 
 import msgspec
 
 from keystead.errors import PeerUnavailable
-
-T = TypeVar("T")
 
 AGENT_COMMAND: Final = "pod-agent"
 CALL_TIMEOUT_SECONDS: Final = 120.0
@@ -43,11 +41,11 @@ class Pipe:
             with self._sending:
                 self._sink.write(len(encoded).to_bytes(_LENGTH_BYTES) + encoded)
                 self._sink.flush()
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.has_failed = True
             raise PipeClosedError("the connection was closed") from None
 
-    def receive(self, kind: type[T], max_bytes: int = _MAX_MESSAGE_BYTES) -> T:
+    def receive[T](self, kind: type[T], max_bytes: int = _MAX_MESSAGE_BYTES) -> T:
         """Wait for a message of this type."""
         return cast("T", self.receive_any(kind, max_bytes))
 
@@ -59,11 +57,11 @@ class Pipe:
                 self.has_failed = True
                 raise PipeClosedError(f"the answer announces {length} bytes, but the limit is {max_bytes}")
             return msgspec.msgpack.decode(self._source.read(length), type=kinds)
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             self.has_failed = True
             raise PipeClosedError("no valid answer arrived") from None
 
-    def call(self, request: object, kind: type[T], timeout_seconds: float = CALL_TIMEOUT_SECONDS) -> T:
+    def call[T](self, request: object, kind: type[T], timeout_seconds: float = CALL_TIMEOUT_SECONDS) -> T:
         """Send a request, and return its response. For work of unknown length, use ``send`` and ``receive``."""
         timer = threading.Timer(timeout_seconds, self._abort or (lambda: None))
         timer.start()

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, redirect_stderr, redirect_stdout
 from inspect import signature
 from pathlib import Path, PurePath
-from typing import Any, Concatenate, Final, ParamSpec, TypeAlias, TypeVar, cast
+from typing import Any, Concatenate, Final, TypeAlias, cast
 
 import msgspec
 from msgspec import msgpack
@@ -20,9 +20,6 @@ from keystead.errors import OperatorError, UnreachableError
 from keystead.host.advice import format_kubectl_command, select_cluster
 from keystead.host.exit_status import EXIT_STATUSES
 from keystead.host.terminal import print_message_line
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _ERRORS_BY_NAME: Final = {kind.__name__: kind for kind in EXIT_STATUSES}
 
@@ -62,7 +59,7 @@ class PodDirectory(msgspec.Struct, frozen=True):
         """The last component of the path."""
         return self.path.name
 
-    def __truediv__(self, name: str) -> "PodDirectory":
+    def __truediv__(self, name: str) -> PodDirectory:
         """Return a subdirectory."""
         return PodDirectory(self.cluster, self.pod, self.pipe, self.path / name)
 
@@ -82,7 +79,9 @@ def open_pod_directory(cluster: Cluster, pod: Pod) -> Iterator[PodDirectory]:
         yield PodDirectory(cluster, pod, pipe)
 
 
-def call_at(directory: Directory, function: Callable[Concatenate[Path, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+def call_at[**P, T](
+    directory: Directory, function: Callable[Concatenate[Path, P], T], *args: P.args, **kwargs: P.kwargs
+) -> T:
     """Call a module-level function with a directory, on the computer or in the pod that has this directory."""
     if isinstance(directory, Path):
         return function(directory, *args, **kwargs)

@@ -76,7 +76,7 @@ def read_key_names(data: Path) -> dict[str, str]:
     try:
         with chdir(data):
             return asyncio.run(_read_first_aliases())
-    except (errors.KeysteadError, OSError):
+    except errors.KeysteadError, OSError:
         return {}
 
 

@@ -21,7 +21,7 @@ def require_migrated(command: str, data: Path) -> None:
         if read_data_format_level(HostDisk(data / DOMAIN_DIRECTORY)) >= MIN_WRITTEN_FORMAT_LEVEL:
             return
         level = asyncio.run(engine.read_format_level(locate_repository(data)))
-    except (OperatorError, RepositoryError, OSError):  # the command reports that, or is meant to repair it
+    except OperatorError, RepositoryError, OSError:  # the command reports that, or is meant to repair it
         return
     needed = _FIRST_LEVEL_WITH_CURRENT_TABLES if command == "backup" else MIN_WRITTEN_FORMAT_LEVEL
     if level is not None and level < needed:

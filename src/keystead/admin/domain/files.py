@@ -7,7 +7,7 @@ too.
 import errno
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -23,8 +23,6 @@ from keystead.host.advice import format_command
 from keystead.host.output_file import PRIVATE_FILE_MODE, PUBLIC_FILE_MODE, create_output_file
 from keystead.host.small_files import read_small_file
 from keystead.primitives.openssh import armor, dearmor, read_signer_public_key
-
-T = TypeVar("T", bound=msgspec.Struct)
 
 REQUEST_SUFFIX: Final = ".request"
 SIGNATURE_SUFFIX: Final = ".sig"
@@ -113,7 +111,7 @@ def read_file_owned_by_service(path: Path) -> bytes:
         ) from None
 
 
-def _decode_document(path: Path, encoded: bytes, codec: DocumentCodec[T], description: str) -> T:
+def _decode_document[T: msgspec.Struct](path: Path, encoded: bytes, codec: DocumentCodec[T], description: str) -> T:
     try:
         return codec.decode(encoded)
     except FormatError as error:

@@ -263,7 +263,7 @@ def _is_member_unreachable_or_outdated(member: MemberReport, version: int) -> bo
     return not member.reachable or member.version is None or member.version < version
 
 
-def _format_progress(member: MemberReport) -> "str | Text":
+def _format_progress(member: MemberReport) -> str | Text:
     if member.waited_for:
         return style_text("promised, waited for" if member.promised else "waited for", "yellow")
     return "installed" if member.installed else "promised" if member.promised else ""

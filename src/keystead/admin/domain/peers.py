@@ -3,7 +3,7 @@
 import asyncio
 import time
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -35,8 +35,6 @@ from keystead.primitives.signatures import IdentityPublicKey
 from keystead.transport import unix
 from keystead.transport.clients import coordinator_client
 from keystead.transport.modules import module_client
-
-T = TypeVar("T", bound=messages.Response)
 
 _READINESS_POLL_SECONDS: Final = 0.25
 _MAX_READINESS_POLLS: Final = 40
@@ -82,7 +80,7 @@ class LocalServicesClient:
         for address in self.list_module_addresses():
             try:
                 encoded = self.fetch_offer(address, dropping)
-            except (NoDomain, NotAMember, PeerUnavailable):
+            except NoDomain, NotAMember, PeerUnavailable:
                 continue  # the caller checks which offers are missing
             offers_by_member.setdefault(offer.PROPOSED_SEALING_KEY_CODEC.decode(encoded).member, encoded)
         return offers_by_member
@@ -121,7 +119,7 @@ class LocalServicesClient:
         arn, record = asyncio.run(_read_key_record(locate_repository(self._data), key_id, advice))
         return arn, record if with_attachments else replace(record, attachments={})
 
-    def call_any_module(self, request: messages.Request, kind: type[T]) -> T:
+    def call_any_module[T: messages.Response](self, request: messages.Request, kind: type[T]) -> T:
         """Return the response of the first module that is in service; raises its Refusal, or PeerUnavailable."""
         for _ in range(_MAX_READINESS_POLLS):
             is_starting = False
@@ -160,7 +158,7 @@ class LocalServicesClient:
         )
         return [module.module for module in status.modules if module.name == name]
 
-    def _call(self, address: str, request: messages.Request, kind: type[T]) -> T:
+    def _call[T: messages.Response](self, address: str, request: messages.Request, kind: type[T]) -> T:
         if address.startswith(_OFFLINE_MODULE_ADDRESS_PREFIX):
             file = Path(address.removeprefix(_OFFLINE_MODULE_ADDRESS_PREFIX))
             reply = messages.decode_reply(read_document(file))

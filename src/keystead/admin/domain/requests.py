@@ -70,7 +70,7 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
         *,
         yes: bool = False,
         as_json: bool,
-    ) -> "RequestOptions":
+    ) -> RequestOptions:
         """Parse the options; raises UsageError."""
         return cls(
             output=output,

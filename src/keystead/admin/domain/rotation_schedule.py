@@ -33,7 +33,7 @@ async def read_schedule() -> ScheduleReport | None:
     """Ask the coordinator of the working directory; None if it does not answer."""
     try:
         schedule = await fetch_rotation_schedule(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))
-    except (PeerUnavailable, Refusal):
+    except PeerUnavailable, Refusal:
         return None
     is_enabled = bool(schedule.max_age_seconds or schedule.max_operations)
     due = schedule.key_added + schedule.max_age_seconds * 1000 if schedule.max_age_seconds else None

@@ -117,7 +117,7 @@ def read_kept_receipt(key_id: KeyId, tokens: frozenset[bytes], domain: DomainDir
     """Return the working directory's copy, if it proves the destruction of the key tokens with these digests."""
     try:
         encoded = read_regular_file(Path(COORDINATOR_SERVICE, KEPT_RECEIPTS_DIRECTORY, key_id))
-    except (OSError, errors.OperatorError):
+    except OSError, errors.OperatorError:
         return None
     return encoded if proves_erasure(encoded, key_id, tokens, domain) else None
 
@@ -307,7 +307,7 @@ def _collect_signatures(
     for address in peers.list_module_addresses():
         try:
             response = peers.request_receipt_signature(address, request)
-        except (errors.NoDomain, errors.NotAMember, errors.PeerUnavailable):
+        except errors.NoDomain, errors.NotAMember, errors.PeerUnavailable:
             continue  # a missing signature is reported below
         except errors.NotShredded:
             raise

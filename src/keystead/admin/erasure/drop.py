@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import chdir
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -48,8 +48,6 @@ from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.keys.ended_keys import list_keys_with_material_under
 from keystead.primitives.openssh import OperatorKey
 
-T = TypeVar("T")
-
 QUESTION: Final = "Drop the old domain keys? Nobody can undo this."
 _DOCUMENT_TIMEOUT_SECONDS: Final = 10.0
 _POLL_INTERVAL_SECONDS: Final = 0.5
@@ -85,7 +83,7 @@ class Run(msgspec.Struct, frozen=True):
     region: str
     operator: OperatorKey
     """Begins rotations and asks for receipts, for which the coordinator's key is enough."""
-    approve: Callable[["Run", DomainDirectory, PlannedDrop], change_request.ApprovedRequest | None]
+    approve: Callable[[Run, DomainDirectory, PlannedDrop], change_request.ApprovedRequest | None]
     """Returns None if the drop lacks a quorum."""
     options: Options
     dialog: Dialog
@@ -112,7 +110,7 @@ def find_replaced_keys() -> frozenset[DomainKeyId]:
     return state.retired_key_ids.union(DomainKeyId(entry.id) for entry in state.domain_keys if entry.id in old)
 
 
-def query_database(query: Callable[[Database], Awaitable[T]]) -> T:
+def query_database[T](query: Callable[[Database], Awaitable[T]]) -> T:
     """Run a query, which may also ask a module; raises OperatorError."""
     try:
         return run_on_database(locate_repository(Path()), query)

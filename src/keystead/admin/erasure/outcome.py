@@ -39,7 +39,7 @@ class Outcome(msgspec.Struct):
     last_drop_version: int = 0
     """The domain version of this run's last drop; 0 if it has dropped nothing."""
 
-    def add(self, part: "Outcome") -> None:
+    def add(self, part: Outcome) -> None:
         """Add another region, or another answer of a remote host."""
         self.receipts += part.receipts
         self.backups += [backup for backup in part.backups if backup not in self.backups]

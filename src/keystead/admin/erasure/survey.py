@@ -112,7 +112,7 @@ async def find_pending_erasures(database: Database, domain: DomainDirectory) -> 
     try:
         async with asyncio.timeout(_SHORT_SEARCH_TIMEOUT_SECONDS):
             survey = await find_erasures(database, complete, [*doubtful, *probably_complete], is_short=True)
-    except (errors.Refusal, errors.PeerUnavailable, TimeoutError):
+    except errors.Refusal, errors.PeerUnavailable, TimeoutError:
         survey = Survey(unidentified=await ended_keys.count_ended_keys(database) - len(complete))
     pending = [erasure for erasure in survey.erasures if not (erasure.is_complete or erasure.find_proof(domain))]
     probably_complete -= {erasure.key for erasure in survey.erasures}

@@ -433,7 +433,7 @@ def _read_grants(path: Path) -> tuple[Grant, ...]:
     try:
         listed = msgspec.json.decode(text, type=ListGrantsResponse)
         return tuple(grant.to_grant() for grant in listed.grants)
-    except (msgspec.DecodeError, ServiceError):
+    except msgspec.DecodeError, ServiceError:
         where = describe_json_error(text)
         raise ForbiddenError(
             f"{path} does not contain grants{where and ': '}{where}", "create it with aws kms list-grants --output json"

@@ -135,5 +135,5 @@ class HostStore:
     def _read_url(self) -> str:
         try:
             return read_endpoint(self._options).url
-        except (OSError, OperatorError):  # must not prevent a revocation
+        except OSError, OperatorError:  # must not prevent a revocation
             return ""

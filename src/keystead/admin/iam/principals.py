@@ -96,13 +96,10 @@ def describe_json_error(text: str) -> str:
     try:
         json.loads(text)
     except json.JSONDecodeError as error:
-        if "trailing comma" in error.msg:  # from Python 3.13
+        if "trailing comma" in error.msg:
             return f"{describe_position(text, error.pos)}, a comma after the last value"
-        before = text[: error.pos].rstrip()
-        if before.endswith(",") and text[error.pos : error.pos + 1] in {"]", "}"}:
-            return f"{describe_position(text, len(before) - 1)}, a comma after the last value"
         return f"{describe_position(text, error.pos)}, {error.msg[:1].lower()}{error.msg[1:]}"
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     return ""
 

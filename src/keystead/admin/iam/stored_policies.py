@@ -79,5 +79,5 @@ class PolicySearch:
             aliases = tuple(alias.name for alias in decode_aliases(attachments.get(ALIASES_ATTACHMENT, b"")))
             key = KeyFacts(arn=arn, policy=attachments.get(POLICY_ATTACHMENT, b"").decode(), aliases=aliases)
             self.findings += self._inspect(key, decode_grants(attachments.get(GRANTS_ATTACHMENT, b"")))
-        except (errors.KeysteadError, UnicodeDecodeError):
+        except errors.KeysteadError, UnicodeDecodeError:
             self.gaps.append(f"the record of {arn} is damaged")

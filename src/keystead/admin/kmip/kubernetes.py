@@ -6,7 +6,7 @@ This runs on a trusted machine, not in a pod: a pod that created the service's k
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -35,7 +35,6 @@ _INPUT_ADVICE: Final = (
     f"pass the output of: kubectl get configmap/{kubernetes.SETTINGS_CONFIG_MAP_NAME} "
     f"secret/{_FRONT_END_SECRET_NAME} --output json"
 )
-Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 _MAX_LIST_BYTES: Final = 128 * 1024 * 1024
 """The list can have the objects of a whole cluster."""
 
@@ -157,7 +156,9 @@ def _build_configuration_files(texts: Mapping[str, str]) -> dict[str, str]:
     }
 
 
-def _decode(texts: Mapping[str, str], name: str, schema_type: type[Configuration]) -> Configuration:
+def _decode[Configuration: msgspec.Struct](
+    texts: Mapping[str, str], name: str, schema_type: type[Configuration]
+) -> Configuration:
     if name not in texts:
         raise OperatorError(f"the ConfigMap {kubernetes.SETTINGS_CONFIG_MAP_NAME} has no {name}", _INPUT_ADVICE)
     return toml_io.decode(texts[name].encode(), Path(name), schema_type)

@@ -52,7 +52,7 @@ def read_rsa_certificate(data: Path) -> bytes:
         return b"".join(server.rsa_chain for server in cluster.servers.values())
     try:
         return extract_certificates(_locate_file(data).read_bytes())
-    except (OSError, FormatError, OperatorError):
+    except OSError, FormatError, OperatorError:
         return b""
 
 

@@ -46,7 +46,7 @@ def describe_server(data: Path) -> ServerDescription:
     try:
         # An operator may keep the private key in the same file, and that must not reach a client.
         certificate = extract_certificates(read_certificate_file(file))
-    except (OSError, FormatError):  # in Kubernetes, only the service's own pods have it
+    except OSError, FormatError:  # in Kubernetes, only the service's own pods have it
         return ServerDescription(configuration.port)
     host = choose_public_host_name(configuration.host, read_subject_names(certificate), fallback=read_public_name(data))
     trusted = find_anchor(certificate) or certificate

@@ -212,7 +212,7 @@ def _load_progress(progress: Path | None, initial: RewrapProgress) -> RewrapProg
         return initial
     try:
         saved = msgspec.json.decode(decode_text(read_small_file(progress)), type=RewrapProgress)
-    except (msgspec.DecodeError, FormatError):
+    except msgspec.DecodeError, FormatError:
         raise UsageError(f"{progress} is not a progress file", "choose another file with --progress") from None
     if (saved.bucket, saved.prefix, saved.key_id) != (initial.bucket, initial.prefix, initial.key_id):
         raise UsageError(f"{progress} belongs to another bucket, prefix or key", "choose another file with --progress")

@@ -434,7 +434,7 @@ def read_certificate_names(certificate: Path) -> tuple[str, ...]:
     path = _resolve_file(certificate)
     try:
         return read_subject_names(read_certificate_file(path))
-    except (OSError, FormatError):
+    except OSError, FormatError:
         raise NotFoundError(f"cannot read a certificate in {path}", "name a PEM file with --tls-cert") from None
 
 

@@ -48,7 +48,7 @@ def _back_up_version(data: Path, version: int) -> bool:
             take_backup_now(data, TerminalDialog())
         if not _is_last_backup_outdated(data, version):
             return True
-    except (OSError, RepositoryError):
+    except OSError, RepositoryError:
         return False
     raise ForbiddenError(
         f"the medium is unchanged, because it would recover no backup from before version {version} of the domain, "

@@ -105,7 +105,7 @@ class DestructionReview:
             request = messages.FindDestruction(tuple(comparison.heads for comparison in batch))
             try:
                 return self._client.call_any_module(request, messages.DestructionResponse).results
-            except (PeerUnavailable, Refusal):
+            except PeerUnavailable, Refusal:
                 self._client = None  # do not wait for a timeout with every batch
         return [Destruction.UNKNOWN] * len(batch)
 

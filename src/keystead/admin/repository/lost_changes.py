@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -47,7 +47,6 @@ from keystead.persistence.keys import held_keys
 from keystead.primitives.digest import sha256
 from keystead.transport import unix
 
-T = TypeVar("T")
 LOST_CHANGES_DOCS_PATH: Final = "docs/how-to/recover-lost-changes.md"
 _KEYS_PER_AUDIT_EVENT: Final = 1000
 _SUBJECT: Final = "lost changes"
@@ -399,7 +398,7 @@ async def _compare_with_file(
         )
 
 
-def _run_on_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
+def _run_on_database[T](data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
     """Open the database of a data directory, run an action on it, and return the result; raises OperatorError."""
     if not data.is_dir() or DataDirectory(data).read_installation() is None:
         raise build_missing_installation_error(data)

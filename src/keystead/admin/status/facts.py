@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import chdir, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -82,8 +82,6 @@ from keystead.transport.unix import (
     list_worker_addresses,
     make_worker_address,
 )
-
-T = TypeVar("T")
 
 _QUERIED_SERVICES: Final = (
     service_names.FRONT_END_SERVICE,
@@ -429,11 +427,11 @@ async def _count_unarchived_files(archiver: MonitoringReport | None) -> dict[str
     return lagging
 
 
-async def query_coordinator(fetch: Callable[[UnixNetwork, str], Awaitable[T]]) -> T | None:
+async def query_coordinator[T](fetch: Callable[[UnixNetwork, str], Awaitable[T]]) -> T | None:
     """Ask the coordinator of the working directory; None if it does not answer, or is too old to."""
     try:
         return await fetch(UnixNetwork(), _COORDINATOR_ADDRESS)
-    except (PeerUnavailable, Refusal):
+    except PeerUnavailable, Refusal:
         return None
 
 

@@ -70,7 +70,7 @@ class InstallationSettings(msgspec.Struct, frozen=True, kw_only=True):
     left_out: tuple[str, ...] = ()
     """The items that an operator must bring to a new host."""
 
-    def without_secrets(self) -> "InstallationSettings":
+    def without_secrets(self) -> InstallationSettings:
         """Return the part that a public file, such as an invitation, may contain."""
         services = {}
         for name, service in self.services.items():
@@ -79,7 +79,7 @@ class InstallationSettings(msgspec.Struct, frozen=True, kw_only=True):
             services[name] = ServiceSettings(fields, service.listens_on, service.has_tls)
         return InstallationSettings(name=self.name, host=self.host, services=services)
 
-    def without_services(self, *left_out: str) -> "InstallationSettings":
+    def without_services(self, *left_out: str) -> InstallationSettings:
         """Return the settings of a host that does not run these services."""
         return replace(self, services={name: entry for name, entry in self.services.items() if name not in left_out})
 

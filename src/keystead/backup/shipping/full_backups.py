@@ -6,7 +6,7 @@ This process never sees the content of a backup: the backup writer encrypts it (
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -41,8 +41,6 @@ from keystead.errors import ChangesMissing, ChangesStopped, FormatError, Keystea
 from keystead.persistence.domain import backups
 from keystead.persistence.history.lost_changes import summarize_losses
 from keystead.persistence.stores.drill_log import read_drill_log
-
-T = TypeVar("T")
 
 POLL_INTERVAL_SECONDS: Final = 0.5
 EXISTENCE_CHECK_INTERVAL_SECONDS: Final = 10.0
@@ -388,7 +386,7 @@ class FullBackups:
             self._catalog = catalog
             await asyncio.to_thread(self._writer.disk.write, full_files.CATALOG_FILE, msgspec.json.encode(catalog))
 
-    def _read(self, name: str, kind: type[T]) -> T | None:
+    def _read[T](self, name: str, kind: type[T]) -> T | None:
         """Return a file's content; None if it is missing or damaged, which ``keystead status`` reports."""
         with suppress(FormatError, OSError):
             return state_files.decode_state_file(name, self._writer.disk.read(name) or b"", kind)

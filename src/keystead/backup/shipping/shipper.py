@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -49,8 +49,6 @@ from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 from keystead.persistence.stores.stream_reports import write_stream_report
 from keystead.primitives.sealing import NONCE_BYTES
 from keystead.services.coordinator.installation.coordinator import EventLogger
-
-T = TypeVar("T")
 
 _MAX_FILE_READINGS: Final = 4
 _MAX_SEQUENCING_ATTEMPTS: Final = 8
@@ -173,7 +171,7 @@ class JournalShipper:
         self.continues_target = True
         try:
             files = await self._read_files()
-        except (KeysteadError, OSError):
+        except KeysteadError, OSError:
             await self._upload_keys_without_files()
             raise
         requests = read_upload_requests(self._context.disk)
@@ -193,7 +191,7 @@ class JournalShipper:
         self._is_synchronized = True
         return segment.is_complete
 
-    async def run_upload(self, upload: Callable[..., T], *arguments: object) -> T:
+    async def run_upload[T](self, upload: Callable[..., T], *arguments: object) -> T:
         """Run a blocking write to the target, and note if the target is full; raises OSError, PeerUnavailable."""
         try:
             return await run_in_thread(upload, *arguments)
@@ -568,7 +566,7 @@ class JournalShipper:
         checkpoint = None if segment.chain.follows_rollback else segment.checkpoint
         self._progress = replace(self._progress, segment=link, generations=segment.generations, checkpoint=checkpoint)
 
-    def read_state_file(self, name: str, kind: type[T]) -> T | None:
+    def read_state_file[T](self, name: str, kind: type[T]) -> T | None:
         """Return a state file's content; None if it is missing or damaged, since uploads work without it."""
         with suppress(FormatError):
             return state_files.decode_state_file(name, self._context.disk.read(name) or b"", kind)
@@ -608,7 +606,7 @@ def _read_versions_of_encrypted_files(stores: Mapping[str, bytes]) -> dict[str, 
     return {name: parse_header(sealed).generation for name, sealed in stores.items()}
 
 
-async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:
+async def run_in_thread[T](function: Callable[..., T], *arguments: object) -> T:
     """Run a blocking call in a daemon thread.
 
     A call to a network file system can hang forever. With ``asyncio.to_thread``, a hung call would keep the process
@@ -617,7 +615,7 @@ async def run_in_thread(function: Callable[..., T], *arguments: object) -> T:
     return await asyncio.wrap_future(start_in_thread(function, *arguments))
 
 
-def start_in_thread(function: Callable[..., T], *arguments: object) -> Future[T]:
+def start_in_thread[T](function: Callable[..., T], *arguments: object) -> Future[T]:
     """Like ``run_in_thread``, for a caller that is no coroutine."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
@@ -625,7 +623,7 @@ def start_in_thread(function: Callable[..., T], *arguments: object) -> Future[T]
     return future
 
 
-def _run_and_set_future(future: Future[T], call: Callable[[], T]) -> None:
+def _run_and_set_future[T](future: Future[T], call: Callable[[], T]) -> None:
     try:
         future.set_result(call())
     except Exception as error:  # noqa: BLE001 - raised again in the task that waits

@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -37,8 +37,6 @@ from keystead.persistence.stores.sealed_file import format_sealed_file_name
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 
-T = TypeVar("T")
-
 _JOURNAL_TABLE_EXISTS_SQL: Final = "SELECT 1 FROM sqlite_master WHERE type = 'table' AND name = 'journal'"
 _DELETE_OLD_JOURNAL_ENTRIES_SQL: Final = "DELETE FROM journal WHERE position < (SELECT max(position) FROM journal)"
 _SELECT_NEWEST_JOURNAL_ENTRY_SQL: Final = "SELECT epoch, position, hash FROM journal ORDER BY position DESC LIMIT 1"
@@ -49,13 +47,13 @@ _MAX_FREE_PAGE_RATIO: Final = 0.1
 """A database copy with more free pages than this is vacuumed, which takes about as long as copying it."""
 
 
-def read_state_file(data: Path, name: str, kind: type[T]) -> T | None:
+def read_state_file[T](data: Path, name: str, kind: type[T]) -> T | None:
     """Decode a file in the coordinator's directory; return None if it is missing or corrupt. Raises OSError."""
     try:
         return state_files.decode_state_file(
             name, read_regular_file(data / service_names.COORDINATOR_SERVICE / name), kind
         )
-    except (FileNotFoundError, FormatError):
+    except FileNotFoundError, FormatError:
         return None
 
 

@@ -182,7 +182,7 @@ def _describe_copied_directory(directory: Path) -> str:
         return ""
     try:
         original = _read_place(directory)
-    except (OSError, OperatorError, ValueError):
+    except OSError, OperatorError, ValueError:
         return f"this data may be a copy, because {directory / PLACE_FILE} cannot be read"
     if original is None:
         return "this data was restored"

@@ -56,7 +56,7 @@ def find_keys_on_host(data: Path) -> list[Path]:
     try:
         recorded = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).key_files
         known = list_known_fingerprints(data)
-    except (OSError, OperatorError):
+    except OSError, OperatorError:
         return []
     found = set()
     for name in (*recorded, *_USUAL_FILES) if known else ():

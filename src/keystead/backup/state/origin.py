@@ -25,7 +25,7 @@ class Origin(msgspec.Struct, frozen=True):
     machine: str
     """Empty if the machine has no permanent ID."""
 
-    def is_same_place(self, present: "Origin") -> bool:
+    def is_same_place(self, present: Origin) -> bool:
         """Whether this recorded place is the present one. A machine that has lost its permanent ID is another."""
         return self.directory == present.directory and self.machine in {"", present.machine}
 

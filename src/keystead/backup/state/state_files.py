@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
@@ -17,7 +17,6 @@ from keystead.host.newer_users import FIRST_ROUND_FILE, NEWER_USERS_NAME
 from keystead.persistence.stores.sealed_file import parse_header
 from keystead.primitives.randomness import SystemRandomness
 
-T = TypeVar("T")
 StreamKey: TypeAlias = Annotated[
     bytes, msgspec.Meta(min_length=BACKUP_ENCRYPTION_KEY_BYTES, max_length=BACKUP_ENCRYPTION_KEY_BYTES)
 ]
@@ -201,7 +200,7 @@ def get_key_ids_of_encrypted_files(registers: Mapping[str, bytes]) -> dict[str, 
     return {name: parse_header(sealed).key_id for name, sealed in registers.items()}
 
 
-def decode_state_file(name: str, content: bytes, kind: type[T]) -> T:
+def decode_state_file[T](name: str, content: bytes, kind: type[T]) -> T:
     """Decode a JSON state file of the continuous backup; raises FormatError, without quoting the content."""
     try:
         return msgspec.json.decode(content, type=kind)

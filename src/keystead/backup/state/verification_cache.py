@@ -33,7 +33,7 @@ class _VerifiedHistory(msgspec.Struct, frozen=True):
     permanent_hashes: dict[int, bytes]
     authority_changes: tuple[int, ...] = ()
 
-    def select_permanent_part(self) -> "_VerifiedHistory":
+    def select_permanent_part(self) -> _VerifiedHistory:
         """Return the beginning of a bounded history, as far as pruning leaves it valid."""
         digests = {
             name: digest

@@ -35,7 +35,7 @@ class FullBackupStore:
         try:
             with ciphertext.open("rb") as file:
                 self._open_stream(entry.stream_id).upload(entry.name, file)
-        except (OSError, PeerUnavailable):
+        except OSError, PeerUnavailable:
             if self.examine(entry) is Reading.FOUND:  # only the answer was lost
                 return
             raise
@@ -61,7 +61,7 @@ class FullBackupStore:
             if not self.exists(entry):
                 return Reading.ABSENT
             return Reading.CHANGED if needs_digest and not self.is_intact(entry) else Reading.FOUND
-        except (OSError, PeerUnavailable):
+        except OSError, PeerUnavailable:
             return Reading.ERROR
 
     def exists(self, entry: BackupEntry) -> bool:
@@ -97,7 +97,7 @@ class FullBackupStore:
         """Whether a failed deletion may have left the backup, or segments that no retained backup needs."""
         try:
             return self.exists(expired) or any(self._list_unneeded_segments(expired.stream_id, retained))
-        except (OSError, PeerUnavailable):
+        except OSError, PeerUnavailable:
             return True
 
     def _list_unneeded_segments(self, stream_id: str, retained: Sequence[BackupEntry]) -> Iterator[str]:

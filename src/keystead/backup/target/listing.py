@@ -59,7 +59,7 @@ def _list_directory(stream: BackupTarget, known: Directory, *, needs_header: boo
             return Directory(last_segment=last_segment)
         known = replace(known, backups=backups, last_segment=last_segment, error="")
         return _read_newest_header(stream, known) if needs_header else known
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return Directory()
     except (OSError, PeerUnavailable) as error:
         return replace(known, error=describe_failure(error))

@@ -48,7 +48,7 @@ def open_target(
 
 def open_bucket(
     target: str, s3: S3Settings | None, stream_id: str, max_s3_attempts: int = _DEFAULT_MAX_S3_ATTEMPTS
-) -> "BucketTarget":
+) -> BucketTarget:
     """Like ``open_target``, for a URL. Directories in the same bucket share a client and its connections."""
     try:
         url = urlsplit(target)

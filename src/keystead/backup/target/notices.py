@@ -37,7 +37,7 @@ def store_notice(directory: BackupTarget, notice: SealedNotice) -> None:
     try:
         if not directory.exists(name):
             directory.create(name, notice.content)
-    except (OSError, PeerUnavailable):
+    except OSError, PeerUnavailable:
         if not directory.exists(name):  # a command and the coordinator may store it at the same time
             raise
 

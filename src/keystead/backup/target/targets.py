@@ -211,7 +211,7 @@ class SegmentStore:
         """Like ``read``, but the second error in a row for one segment counts as damage, as from a bad sector."""
         try:
             stored = self.read(number)
-        except (OSError, PeerUnavailable):
+        except OSError, PeerUnavailable:
             if number not in self._unreadable_numbers:
                 self._unreadable_numbers.add(number)
                 raise
@@ -244,7 +244,7 @@ class SegmentStore:
             return StoredSegment(
                 SegmentReference(number, sha256(stored)), open_segment(self._stream_key, number, stored)
             )
-        except (FormatError, SealError):
+        except FormatError, SealError:
             return None
 
     def read_newest(self, numbers: Sequence[int]) -> StoredSegment | None:

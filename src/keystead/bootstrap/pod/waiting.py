@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -16,13 +16,12 @@ from keystead.host.config import pods, schema
 from keystead.host.terminal import print_message
 from keystead.persistence.engines.engine import require_migrated_database
 
-T = TypeVar("T")
 _POLL_INTERVAL_SECONDS: Final = 1.0
 _REQUEST_TIMEOUT_SECONDS: Final = 5.0
 _COORDINATOR_ADDRESS: Final = f"{pods.format_host_name(service_names.COORDINATOR_SERVICE)}:{pods.PROBE_PORT}"
 
 
-def wait_for(subject: str, attempt: Callable[[], T]) -> T:
+def wait_for[T](subject: str, attempt: Callable[[], T]) -> T:
     """Repeat ``attempt`` until what it needs is available, and print each new reason for waiting."""
     reported = None
     while True:

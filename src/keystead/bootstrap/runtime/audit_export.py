@@ -23,7 +23,7 @@ if TYPE_CHECKING:  # a module does not load the other services' schemas
 @asynccontextmanager
 async def serve_audit_trail(
     trail: ArchivableTrail,
-    configuration: "ModuleConfiguration | AuthenticationConfiguration",
+    configuration: ModuleConfiguration | AuthenticationConfiguration,
     network: Network,
     clock: Clock,
     on_refusal: Callable[[Refusal], object],

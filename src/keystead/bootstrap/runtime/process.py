@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from struct import Struct
 from types import MappingProxyType
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 import uvloop
@@ -25,7 +25,6 @@ from keystead.host.memory import choose_cache_budget, read_available_bytes
 from keystead.host.terminal import print_message
 from keystead.primitives.cache import PROCESS_BUDGET
 
-T = TypeVar("T")
 _GC_GENERATION_0_THRESHOLD: Final = 20_000
 """Number of new objects that trigger a collection of the youngest generation; Python's default is 700."""
 _GC_GENERATION_1_THRESHOLD: Final = 20
@@ -94,7 +93,7 @@ class ServiceLog:
             os.write(sys.stderr.fileno(), content)  # noqa: TID251  # the log
 
 
-def run_event_loop(main: Coroutine[object, object, T]) -> T:
+def run_event_loop[T](main: Coroutine[object, object, T]) -> T:
     """Run a process's main coroutine on uvloop, and return its result.
 
     If an OperatorError ends it, that error is raised, unwrapped from any exception group.

@@ -60,7 +60,7 @@ class SelfTest:
 
 def create_disk_tests(*directories: str | Path, created_on_demand: Path | None = None) -> list[SelfTest]:
     """Return a test for each directory to which a service must be able to write."""
-    # Python 3.13's default executor counts the processors, which the seccomp filter of a module forbids.
+    # The default executor counts the processors, which the seccomp filter of a module forbids.
     executor = ThreadPoolExecutor(max_workers=len(directories) + 1)
 
     async def test_directory(path: Path) -> None:

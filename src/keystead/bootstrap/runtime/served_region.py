@@ -73,7 +73,7 @@ class ServedRegion(msgspec.Struct, frozen=True):
     cache: RecordsCache
     key_stores: key_store_client.KeyStoreClient | None
     """None if there is no key store service."""
-    standbys: "PostgresqlStandbys | None"
+    standbys: PostgresqlStandbys | None
     """None if the database has no standby servers that may be read."""
     unstored_uses: UnstoredUses = msgspec.field(default_factory=UnstoredUses)
 

@@ -9,7 +9,7 @@ process.
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, Protocol, TypeAlias, TypeVar
+from typing import Final, Protocol, TypeAlias
 
 import msgspec
 
@@ -30,7 +30,6 @@ from keystead.transport.modules.session_keeper import OperatorIdentity
 CONFIGURATION_POLL_INTERVAL_SECONDS: Final = 1.0
 IDENTITY_STORE_POLL_INTERVAL_SECONDS: Final = 0.5
 """Short enough that a removed principal is rejected within one second."""
-Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 
 
 def load_operator_identity(key_file: str) -> OperatorIdentity:
@@ -102,7 +101,7 @@ class ReconfigurableModulePool(Protocol):
         """Replace the addresses of the local and remote modules to connect to."""
 
 
-async def watch_module_addresses(
+async def watch_module_addresses[Configuration: msgspec.Struct](
     config: Path, kind: type[Configuration], use: Callable[[Configuration], None], report: Callable[[str], object]
 ) -> None:
     """Reload the configuration file periodically and pass it to the callback ``use``, until cancelled."""

@@ -31,7 +31,7 @@ def load_trusted_key(file: Path, field: str) -> OperatorPublicKey:
     """Load the public key file that the configuration field ``field`` names; raises OperatorError."""
     try:
         return parse_openssh_public_key(read_small_file(file))
-    except (OSError, ValueError, FormatError):
+    except OSError, ValueError, FormatError:
         raise OperatorError(
             f"{file} is not the OpenSSH public key of a service",
             f"set the configuration field {field} to the service's .pub file",
@@ -92,7 +92,7 @@ class TrustedRegions:
 
 async def watch_partner_domains(partners: TrustedRegions, report: Callable[[str], object]) -> None:
     """Keep the states of other regions' domains up to date until cancelled; report each new problem once."""
-    # From Python 3.13, creating the default executor calls sched_getaffinity, which the seccomp filter forbids.
+    # Creating the default executor calls sched_getaffinity, which the seccomp filter forbids.
     executor = ThreadPoolExecutor(1)
 
     async def reload() -> str:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -45,10 +45,7 @@ from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.monitoring import read_report
 
-T = TypeVar("T")
-FirstStart: TypeAlias = Callable[
-    [StartupPlan, RegionDirectory, Supervisor, Network, Randomness], Coroutine[Any, Any, T]
-]
+type FirstStart[T] = Callable[[StartupPlan, RegionDirectory, Supervisor, Network, Randomness], Coroutine[Any, Any, T]]
 """A function that starts the services needed to initialize a new data directory, and returns when it is set up."""
 
 MODULE_LIST_POLL_INTERVAL_SECONDS: Final = 0.5
@@ -131,7 +128,7 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
             )
 
 
-def initialize_data_directory(plan: StartupPlan, start: FirstStart[T]) -> T:
+def initialize_data_directory[T](plan: StartupPlan, start: FirstStart[T]) -> T:
     """Initialize a new data directory with the callback ``start``, then stop any services that it started.
 
     Raises OperatorError.
@@ -145,7 +142,7 @@ def initialize_data_directory(plan: StartupPlan, start: FirstStart[T]) -> T:
     return result
 
 
-async def _initialize_and_shut_down(plan: StartupPlan, start: FirstStart[T]) -> T:
+async def _initialize_and_shut_down[T](plan: StartupPlan, start: FirstStart[T]) -> T:
     from keystead.transport.unix import UnixNetwork  # noqa: PLC0415  # as in _start_region
 
     randomness = SystemRandomness()
@@ -273,7 +270,7 @@ async def _apply_module_list_change(
             )
 
 
-async def _await_startup(
+async def _await_startup[T](
     start: Coroutine[Any, Any, T], plan: StartupPlan, supervisor: Supervisor, timeout_seconds: float | None
 ) -> T:
     """Await a coroutine that starts services, and return its result.

@@ -11,7 +11,6 @@ own would most likely repeat, and the user is still there to read the cause.
 """
 
 import os
-import select
 import signal
 import subprocess
 import time
@@ -35,6 +34,7 @@ SUPERVISOR_RESTARTED_ARGUMENT: Final = "again"
 """The last argument of a supervisor that is restarted after Keystead was ready."""
 ORPHAN_EXIT_TIMEOUT_SECONDS: Final = 5.0
 """How long to wait for the children of a dead supervisor to exit."""
+_ORPHAN_POLL_SECONDS: Final = 0.005
 _PROC_CHILD_PIDS_FILE: Final = Path("/proc/thread-self/children")
 _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -109,10 +109,8 @@ class Watchdog:
         while (left := _list_child_pids() - self._preexisting_children) and time.monotonic() < deadline:
             for process in left:
                 with suppress(OSError):  # already reaped
-                    ended = os.pidfd_open(process)
-                    select.select([ended], [], [], max(0.0, deadline - time.monotonic()))
-                    os.close(ended)
                     os.waitpid(process, os.WNOHANG)
+            time.sleep(_ORPHAN_POLL_SECONDS)
 
     def _sleep(self, seconds: float) -> None:
         """Sleep, but return at once when a signal arrives."""

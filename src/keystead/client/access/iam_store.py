@@ -221,7 +221,7 @@ class IamStore:
             for key in set(self._read_access_keys(user)) - set(user.keys):
                 self._iam.request("DeleteAccessKey", **_name_principal(user), AccessKeyId=key.id)
                 return f"the new access key {key.id} was deleted again, because its secret was lost"
-        except (errors.ServiceError, errors.OperatorError):
+        except errors.ServiceError, errors.OperatorError:
             return (
                 f"if {format_command('access', 'list', user.arn)} shows a new access key, nobody has its secret, "
                 f"so first run: aws iam delete-access-key --user-name {user.name[2]} --access-key-id ID"

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,8 +18,6 @@ from keystead.core.policy.principals import parse_grant_principal
 from keystead.core.protocols.aws_json.extension import SEARCH_KEYS_OPERATION
 from keystead.core.protocols.aws_json.shapes import KeyMetadata
 from keystead.identifiers import is_key_id, parse_arn
-
-T = TypeVar("T")
 
 
 class GrantConstraints(msgspec.Struct, frozen=True, rename="pascal"):
@@ -119,7 +117,7 @@ def fetch_key_parts(client: KmsClient, found: dict[str, Any], *, reads_grants: b
     arn = found["KeyMetadata"]["Arn"]
     unread = []
 
-    def read(part: str, fetch: Callable[[], T]) -> T | None:
+    def read[T](part: str, fetch: Callable[[], T]) -> T | None:
         try:
             return fetch()
         except errors.ServiceError as error:

@@ -213,7 +213,7 @@ def _is_revoked_profile(store: AccessStore, path: Path, new: Profile) -> bool:
     """Return whether a file is the user's profile for this host, with an access key that has been deleted."""
     try:
         profile = parse_profile_file(read_file(path).decode()) if path.is_file() else None
-    except (errors.OperatorError, errors.FormatError, UnicodeDecodeError):
+    except errors.OperatorError, errors.FormatError, UnicodeDecodeError:
         return False
     if profile is None or (profile.name, profile.endpoint) != (new.name, new.endpoint):
         return False

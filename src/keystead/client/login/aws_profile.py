@@ -17,7 +17,7 @@ def find_ca_bundle(role: str) -> str:
     profiles = configparser.RawConfigParser(strict=False)
     try:
         profiles.read_string(aws_files.read_settings(aws_files.locate_config_file()))
-    except (OSError, OperatorError, configparser.Error):
+    except OSError, OperatorError, configparser.Error:
         return ""
     selected = os.environ.get("AWS_PROFILE") or "default"
     sections = [name for name in profiles.sections() if name.split() in (["profile", selected], [selected])]

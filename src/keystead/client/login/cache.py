@@ -4,7 +4,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -13,7 +13,6 @@ from keystead.host.output_file import create_output_file
 from keystead.host.terminal import print_to_terminal
 from keystead.primitives.digest import sha256
 
-T = TypeVar("T", bound=msgspec.Struct)
 _DIRECTORY_MODE: Final = 0o700
 _PENDING_SIGN_IN_PROMPT_FILE: Final = "unfinished-sign-in"
 
@@ -43,11 +42,11 @@ class LoginCache:
         finally:
             (self._directory / _PENDING_SIGN_IN_PROMPT_FILE).unlink(missing_ok=True)
 
-    def read(self, kind: type[T], *cache_key: str) -> T | None:
+    def read[T: msgspec.Struct](self, kind: type[T], *cache_key: str) -> T | None:
         """Return the cached value, or None if there is none or it is malformed."""
         try:
             return msgspec.json.decode((self._directory / _make_file_name(kind, cache_key)).read_bytes(), type=kind)
-        except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
+        except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
             return None
 
     def write(self, value: msgspec.Struct, *cache_key: str) -> None:

@@ -4,7 +4,7 @@ import binascii
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -14,7 +14,6 @@ from keystead.core.ports import Randomness
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.primitives.digest import sha256
 
-T = TypeVar("T", bound=msgspec.Struct)
 _OFFLINE_ACCESS_SCOPE: Final = "offline_access"
 _DISCOVERY_PATH: Final = "/.well-known/openid-configuration"
 _EXPIRED_CODE_ADVICE: Final = "run the command again, and finish the sign-in before its code expires"
@@ -165,7 +164,7 @@ def parse_id_token(token: str, client: OidcClient) -> IdTokenClaims:
     payload = rest.partition(".")[0]
     try:
         claims = msgspec.json.decode(urlsafe_b64decode(payload + "=" * (-len(payload) % 4)), type=IdTokenClaims)
-    except (binascii.Error, ValueError, RecursionError):
+    except binascii.Error, ValueError, RecursionError:
         raise ForbiddenError(f"{client.issuer} returned a malformed ID token", "report this to its operator") from None
     audiences = [claims.aud] if isinstance(claims.aud, str) else claims.aud
     if claims.iss != client.issuer or client.id not in audiences:
@@ -175,11 +174,11 @@ def parse_id_token(token: str, client: OidcClient) -> IdTokenClaims:
     return claims
 
 
-def decode_response(body: bytes, kind: type[T], client: OidcClient) -> T:
+def decode_response[T: msgspec.Struct](body: bytes, kind: type[T], client: OidcClient) -> T:
     """Decode a JSON response from the provider; raises ForbiddenError if it is malformed."""
     try:
         return msgspec.json.decode(body, type=kind)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise ForbiddenError(
             f"{client.issuer} did not return a valid OpenID Connect response", "check --issuer"
         ) from None

@@ -1,7 +1,6 @@
 """What the page gets from the code of the commands, so that both decide alike."""
 
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -14,8 +13,6 @@ from keystead.client.kms_client import KmsClient
 from keystead.client.web_console.denials import DeniedEvent, explain_denial
 from keystead.core.access.lockout import find_needed_labels
 from keystead.host.arguments import parse_unique_pairs
-
-T = TypeVar("T")
 
 
 class _LabelChange(msgspec.Struct, frozen=True, rename="camel"):
@@ -79,8 +76,8 @@ def _judge_label_change(client: KmsClient, change: _LabelChange) -> Mapping[str,
     return {"needed": find_needed_labels(key), "risk": risk}
 
 
-def _decode(body: bytes, shape: type[T]) -> T:
+def _decode[T](body: bytes, shape: type[T]) -> T:
     try:
         return msgspec.json.decode(body, type=shape)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise errors.ServiceError("BadRequest", "The request lacks a member, or has one of a wrong type.") from None

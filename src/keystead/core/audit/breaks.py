@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import Final, Literal, NamedTuple, TypeAlias, TypeVar
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -72,9 +72,6 @@ class AcknowledgedBreaks(msgspec.Struct, frozen=True):
     """The gaps of any writer, by the path or URL of their archive."""
 
 
-_Document = TypeVar("_Document", TrailExtent, AcknowledgedBreaks)
-
-
 def format_file_name(directory: str, suffix: str) -> str:
     """Return the name of a file that lies beside a trail's directory. Patterns such as ``audit*`` do not match it."""
     return f".{directory}{suffix}"
@@ -109,7 +106,7 @@ def read_restore_time(parent: Disk, now: int) -> int:
     return min(int(content), now) if content.isdigit() else now
 
 
-def _decode(content: bytes | None, kind: type[_Document]) -> _Document:
+def _decode[Document: (TrailExtent, AcknowledgedBreaks)](content: bytes | None, kind: type[Document]) -> Document:
     try:
         return msgspec.json.decode(content or b"{}", type=kind)
     except ValueError:
@@ -246,5 +243,5 @@ class BreakDetector:
     def _read(self, part: int, start: int = 0, size: int = -1) -> bytes:
         try:
             return self._log.read(part, start, size)
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             return b""

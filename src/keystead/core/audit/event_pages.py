@@ -5,7 +5,7 @@ module signs. The check is incomplete if the query filters by an attribute or en
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -52,9 +52,6 @@ class QueryResultForModule(Protocol):
     @property
     def is_current(self) -> bool:
         """Whether the module recently confirmed, with its signature, that all events up to ``until`` are included."""
-
-
-R = TypeVar("R", bound=QueryResultForModule)
 
 
 class VerifiedEvents(msgspec.Struct, gc=False):
@@ -196,7 +193,7 @@ def _require_unbroken_hash_chain(
         raise TrailBroken("the returned audit events are incomplete: the oldest events are missing")
 
 
-def select_one_result_per_module(results: Iterable[R]) -> list[R]:
+def select_one_result_per_module[R: QueryResultForModule](results: Iterable[R]) -> list[R]:
     """Return one audit query result for each module, preferring a result that the module has recently signed.
 
     Several hosts may report on the same module. The signature covers the module's real events, so a host cannot replace

@@ -76,7 +76,7 @@ def decode_parameters(encoded: str) -> dict[str, object]:
     """Return the recorded parameters; empty if there are none, or if an event reader has sent something else."""
     try:
         return msgspec.json.decode(encoded or "{}", type=dict[str, object])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return {}
 
 

@@ -7,14 +7,13 @@ its members are.
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from itertools import pairwise
-from typing import Annotated, TypeAlias, TypeVar
+from typing import Annotated, TypeAlias
 
 import msgspec
 from msgspec import Meta
 
 from keystead.core.encoding import Bytes16
 
-T = TypeVar("T", str, bytes)
 Attribute: TypeAlias = Annotated[
     str, Meta(max_length=128, pattern=r"\A[a-z0-9][a-z0-9._-]*=[A-Za-z0-9][A-Za-z0-9._:/+-]*\Z")
 ]
@@ -62,6 +61,6 @@ class DomainAttributes(msgspec.Struct, frozen=True, array_like=True, dict=True):
         return tuple(sorted(set(required).difference(self.by_module_or_operator_id.get(party, ()))))
 
 
-def _check_sorted_and_unique(listed: Sequence[T]) -> None:
+def _check_sorted_and_unique[T: (str, bytes)](listed: Sequence[T]) -> None:
     if any(current >= following for current, following in pairwise(listed)):
         raise ValueError("attributes, and the IDs that they are assigned to, must be sorted and have no duplicates")

@@ -64,7 +64,7 @@ class RuleThreshold(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """At least ``count`` of these rules, such as "2 security officers and 1 auditor". No operator appears twice."""
 
     count: Count
-    rules: tuple["OperatorThreshold | RuleThreshold", ...]
+    rules: tuple[OperatorThreshold | RuleThreshold, ...]
 
 
 Rule = OperatorThreshold | RuleThreshold

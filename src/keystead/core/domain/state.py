@@ -101,7 +101,7 @@ class Member(msgspec.Struct, frozen=True, array_like=True, dict=True):
         sealing: bytes,
         slot: RootSlotKind = RootSlotKind.FILE,
         role: MemberRole = MemberRole.ACTIVE,
-    ) -> "Member":
+    ) -> Member:
         """Create a member from its public keys."""
         return cls(name, identity.ed25519, identity.mldsa65, sealing, slot, role)
 
@@ -141,7 +141,7 @@ class Operator(msgspec.Struct, frozen=True, array_like=True, dict=True):
             raise ValueError("permissions must be sorted, without duplicates")
 
     @classmethod
-    def from_public_key(cls, name: str, public: OperatorPublicKey, permissions: frozenset[Permission]) -> "Operator":
+    def from_public_key(cls, name: str, public: OperatorPublicKey, permissions: frozenset[Permission]) -> Operator:
         """Create an operator from its public key."""
         return cls(name, public.to_wire(), tuple(sorted(permissions)))
 

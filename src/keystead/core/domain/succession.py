@@ -13,7 +13,6 @@ valid successors; ``promise`` ensures that only one of them is installed.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -27,10 +26,6 @@ from keystead.identifiers import OperatorId
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import verify_sshsig
 from keystead.primitives.signatures import verify
-
-C = TypeVar(
-    "C", change_request.AbandonPendingDomainToken, change_request.DiscardDamagedKeys, change_request.UndeleteKeys
-)
 
 
 class VerifiedDomainToken(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,9 +86,9 @@ def verify_change_request(
     return request
 
 
-def verify_approved_change(
-    predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None, kind: type[C]
-) -> C:
+def verify_approved_change[
+    C: (change_request.AbandonPendingDomainToken, change_request.DiscardDamagedKeys, change_request.UndeleteKeys)
+](predecessor: DomainState, predecessor_hash: bytes, encoded: bytes, now: int | None, kind: type[C]) -> C:
     """Verify a quorum-approved request, and return the change in it, which must be of the type ``kind``.
 
     Use this for requests that do not create a new version of the domain, such as discarding damaged keys. Raises

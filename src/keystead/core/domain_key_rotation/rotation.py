@@ -130,7 +130,7 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the rotation has work left, which is the case in every stage except those in FINAL_STAGES."""
         return self.stage not in FINAL_STAGES
 
-    def apply_event(self, event: RotationEvent) -> "Rotation":
+    def apply_event(self, event: RotationEvent) -> Rotation:
         """Return the rotation after an event; raises RotationDenied if the event is impossible at this stage."""
         next_stage = TRANSITIONS.get((self.stage, event))
         if next_stage is None:

@@ -5,7 +5,7 @@ The description comes from comparing the store before and after, so no operation
 
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import asdict
@@ -50,7 +50,6 @@ AUDITED_FIELDS: Final[Mapping[type[Struct], Mapping[str, str]]] = MappingProxyTy
 )
 """Fields that are compared as a whole, with their names in the audit trail. Those names must never change."""
 _KEY_STATUS_CHANGES: Final[Mapping[object, str]] = {True: "activated", False: "deactivated"}
-T = TypeVar("T", Identity, ManagedPolicy)
 _AuditedValue = IdentityStore | Identity | ManagedPolicy
 _Collections = Mapping[str, Mapping[str, object]]
 
@@ -79,12 +78,14 @@ def _describe_revocations(before: IdentityStore, after: IdentityStore) -> dict[s
     }
 
 
-def _index_by_unique_id(entries: tuple[T, ...]) -> dict[str, T]:
+def _index_by_unique_id[T: (Identity, ManagedPolicy)](entries: tuple[T, ...]) -> dict[str, T]:
     """Return entries by unique id, which does not change when a user is renamed."""
     return {entry.unique_id: entry for entry in entries}
 
 
-def _describe_entries(before: Mapping[str, T], after: Mapping[str, T]) -> Iterator[tuple[str, Mapping[str, str]]]:
+def _describe_entries[T: (Identity, ManagedPolicy)](
+    before: Mapping[str, T], after: Mapping[str, T]
+) -> Iterator[tuple[str, Mapping[str, str]]]:
     for unique_id in {**before, **after}:
         old, new = before.get(unique_id), after.get(unique_id)
         if new is None and old is not None:

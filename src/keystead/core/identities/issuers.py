@@ -95,7 +95,7 @@ def parse_strict_json(content: str | bytes) -> object:
         value = _decoder.decode(content if isinstance(content, str) else content.decode())
         # JSON can escape a lone surrogate, which could then be neither stored, logged nor put into a response.
         json.dumps(value, ensure_ascii=False).encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise FormatError("the JSON is malformed, has duplicate member names, or is not valid Unicode") from None
     return value
 

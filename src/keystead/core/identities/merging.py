@@ -113,7 +113,7 @@ class _DivergedStore(NamedTuple):
     policy_texts: Mapping[str, str]
 
     @classmethod
-    def from_store(cls, stored: IdentityStore, other: IdentityStore) -> "_DivergedStore":
+    def from_store(cls, stored: IdentityStore, other: IdentityStore) -> _DivergedStore:
         changed = ChangedFields(is_unknown=True)
         if stored.history is not None and other.history is not None:
             changed = find_fields_changed_since_fork(stored.history, other.history)

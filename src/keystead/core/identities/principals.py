@@ -259,7 +259,7 @@ def get_unique_id_prefix(arn: str) -> str:
         if not is_role_arn(arn):
             build_principal(arn)
         return _ID_PREFIXES_BY_KIND[kind]
-    except (FormatError, KeyError):
+    except FormatError, KeyError:
         raise UsageError(
             f"{arn} is not a root user, user or role", "give root, user/NAME, role/NAME or the ARN of one"
         ) from None
@@ -327,7 +327,7 @@ class PrincipalNameIndex:
         """
         self._accounts = everything.apply_to_totals({}, _get_account_and_count)
 
-    def apply_change(self, changed: TupleDiff[Identity]) -> "PrincipalNameIndex":
+    def apply_change(self, changed: TupleDiff[Identity]) -> PrincipalNameIndex:
         """Return this index of principal names, updated for a change to the identities."""
         names = PrincipalNameIndex(())
         names._names = changed.apply_to_dict(self._names, _index_by_arn_and_unique_id)

@@ -21,7 +21,7 @@ def parse_signer_public_key(text: str) -> tuple[str, bytes]:
     try:
         public = a2b_base64(encoded, strict_mode=True)
         require_public_key(public)
-    except (ValueError, FormatError):
+    except ValueError, FormatError:
         public = b""
     if not public or _ACCESS_KEY_ID_PATTERN.fullmatch(access_key_id) is None:
         raise UsageError(

@@ -8,14 +8,10 @@ requests.
 from collections.abc import Callable, Iterable, Sequence
 from itertools import compress, count, repeat
 from operator import indexOf, is_, is_not
-from typing import Generic, NamedTuple, TypeVar
-
-Entry = TypeVar("Entry")
-Key = TypeVar("Key")
-Value = TypeVar("Value")
+from typing import NamedTuple
 
 
-class TupleDiff(NamedTuple, Generic[Entry]):
+class TupleDiff[Entry](NamedTuple):
     """The replacement of one contiguous range of entries.
 
     If two distant entries change, the unchanged entries between them appear in both ``removed`` and ``added``.
@@ -25,14 +21,14 @@ class TupleDiff(NamedTuple, Generic[Entry]):
     removed: tuple[Entry, ...]
     added: tuple[Entry, ...]
 
-    def apply_to_tuple(self, values: tuple[Value, ...], compute: Callable[[Entry], Value]) -> tuple[Value, ...]:
+    def apply_to_tuple[Value](self, values: tuple[Value, ...], compute: Callable[[Entry], Value]) -> tuple[Value, ...]:
         """Apply this diff to ``values``, which has one value for each element of the old tuple.
 
         Returns a new tuple, in which ``compute`` supplies the value for each added element.
         """
         return values[: self.start] + tuple(map(compute, self.added)) + values[self.start + len(self.removed) :]
 
-    def apply_to_dict(
+    def apply_to_dict[Key, Value](
         self, table: dict[Key, Value], list_items: Callable[[Entry], Iterable[tuple[Key, Value]]]
     ) -> dict[Key, Value]:
         """Apply this diff to a dictionary that was built from the old tuple, and return the updated copy.
@@ -48,7 +44,7 @@ class TupleDiff(NamedTuple, Generic[Entry]):
             updated.update(list_items(entry))
         return updated
 
-    def apply_to_totals(self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
+    def apply_to_totals[Key](self, totals: dict[Key, int], weigh: Callable[[Entry], tuple[Key, int]]) -> dict[Key, int]:
         """Return a copy of ``totals`` with the removed elements subtracted and the added elements counted.
 
         ``weigh`` returns the dictionary key that an element counts toward, and the amount. Totals that become zero are
@@ -62,7 +58,7 @@ class TupleDiff(NamedTuple, Generic[Entry]):
         return updated
 
 
-def diff_tuples(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> TupleDiff[Entry]:
+def diff_tuples[Entry](before: tuple[Entry, ...], after: tuple[Entry, ...]) -> TupleDiff[Entry]:
     """Return the range of entries that must be replaced to turn ``before`` into ``after``.
 
     Entries are compared with ``is``, so an equal copy counts as changed.
@@ -75,7 +71,7 @@ def diff_tuples(before: tuple[Entry, ...], after: tuple[Entry, ...]) -> TupleDif
     return TupleDiff(start, old_rest[: len(old_rest) - end], new_rest[: len(new_rest) - end])
 
 
-def find_index_in_tuple(entries: tuple[Entry, ...], entry: Entry) -> int:
+def find_index_in_tuple[Entry](entries: tuple[Entry, ...], entry: Entry) -> int:
     """Return the index of ``entry`` like ``tuple.index``, but compare with ``is``; raises ValueError.
 
     Avoids a Python loop for speed.
@@ -88,4 +84,4 @@ def _measure_common_prefix(first: Sequence[object], second: Sequence[object]) ->
 
     Avoids a Python loop for speed.
     """
-    return next(compress(count(), map(is_not, first, second)), min(len(first), len(second)))
+    return next(compress(count(), map(is_not, first, second, strict=False)), min(len(first), len(second)))

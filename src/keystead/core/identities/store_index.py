@@ -40,7 +40,7 @@ class IdentityStoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
     def __repr__(self) -> str:
         return f"IdentityStoreIndex({len(self.identities)} identities)"
 
-    def apply_change(self, before: IdentityStore, after: IdentityStore) -> "IdentityStoreIndex":
+    def apply_change(self, before: IdentityStore, after: IdentityStore) -> IdentityStoreIndex:
         """Return an index of the identity store ``after``. The current index must have been built from ``before``."""
         index = self.apply_change_incrementally(before, after)
         # Duplicate names, which only a faulty host can write, need a full rebuild: an incremental update of one entry
@@ -49,7 +49,7 @@ class IdentityStoreIndex(msgspec.Struct, frozen=True, kw_only=True, eq=False):
             return IdentityStoreIndex().apply_change_incrementally(_EMPTY_STORE, after)
         return index
 
-    def apply_change_incrementally(self, before: IdentityStore, after: IdentityStore) -> "IdentityStoreIndex":
+    def apply_change_incrementally(self, before: IdentityStore, after: IdentityStore) -> IdentityStoreIndex:
         """Return a copy of this index in which the changed identities and policies are replaced.
 
         This method assumes that names are unique. Use ``apply_change`` if the store may contain duplicate names.

@@ -174,7 +174,7 @@ def _read_session_name(claims: Mapping[str, Any]) -> str | None:
         return None
     try:
         name: str = msgspec.convert(claims[SESSION_NAME_CLAIM], roleSessionNameType)
-    except (msgspec.ValidationError, UnicodeError):
+    except msgspec.ValidationError, UnicodeError:
         raise _build_invalid_token_error(
             f"The claim {SESSION_NAME_CLAIM} must be a string of 2 to 64 letters, digits and characters of _+=,.@-"
         ) from None

@@ -203,7 +203,7 @@ class KeyStore(msgspec.Struct, frozen=True, array_like=True, kw_only=True):
         """The connection settings of the proxy."""
         return self.endpoint, self.path, self.access_key_id, self.secret_access_key
 
-    def apply_event(self, event: KeyStoreEvent, error: ConnectionErrorCodeType | None = None) -> "KeyStore":
+    def apply_event(self, event: KeyStoreEvent, error: ConnectionErrorCodeType | None = None) -> KeyStore:
         """Return the key store after an event; raises CustomKeyStoreInvalidStateException if the state forbids it."""
         state = TRANSITIONS.get((self.state, event))
         if state is None:

@@ -2,7 +2,7 @@
 
 from itertools import pairwise
 from operator import attrgetter
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -11,8 +11,6 @@ from keystead.core.protocols.aws_json.shapes import GrantOperation
 from keystead.errors import FormatError, RecordError
 from keystead.identifiers import AccountId, AliasName
 from keystead.primitives.cache import cache_results
-
-T = TypeVar("T")
 
 
 class KeyTag(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -116,7 +114,7 @@ def read_retiring_principals(encoded: bytes) -> set[str]:
     """
     try:
         grants = _STARTS_OF_GRANTS_DECODER.decode(encoded) if encoded else []
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise RecordError("an attachment is malformed") from None
     return {grant.retiring for grant in grants} - {""}
 
@@ -125,7 +123,7 @@ def _get_alias_name(alias: KeyAlias) -> AliasName:
     return alias.name
 
 
-def _decode_attachment(codec: StrictCodec[tuple[T, ...]], encoded: bytes) -> tuple[T, ...]:
+def _decode_attachment[T](codec: StrictCodec[tuple[T, ...]], encoded: bytes) -> tuple[T, ...]:
     if not encoded:
         return ()
     try:

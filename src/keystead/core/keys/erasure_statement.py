@@ -119,7 +119,7 @@ def _decode_proof(content: bytes) -> ErasureProof:
     armored = content.partition(_PROOF_START)[2].partition(_PROOF_END)[0]
     try:
         proof = codec.decode(b64decode(armored))
-    except (ValueError, errors.FormatError):
+    except ValueError, errors.FormatError:
         raise errors.FormatError("its proof is damaged or incomplete") from None
     if not are_valid_notes(proof.notes):
         raise errors.FormatError("a note is too long, or has a control character")

@@ -347,7 +347,7 @@ class KeyMetadata(msgspec.Struct, frozen=True, array_like=True, kw_only=True, gc
         """Every version of the key's material, including a pending version that does not encrypt yet."""
         return self.versions if self.pending is None else (*self.versions, self.pending)
 
-    def is_newly_shredded(self, before: "KeyMetadata") -> bool:
+    def is_newly_shredded(self, before: KeyMetadata) -> bool:
         """Whether this metadata marks the key for permanent destruction (shredding), and ``before`` did not."""
         return self.shredded > 0 and before.shredded == 0
 

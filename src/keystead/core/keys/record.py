@@ -77,7 +77,7 @@ class KeyChange(msgspec.Struct, frozen=True, array_like=True):
     """SHA-256 of the sealed metadata that this change replaces; empty for a new key."""
     head: bytes
     head_domain_key: DomainKeyId
-    tokens: tuple["KeyTokenChange", ...] = ()
+    tokens: tuple[KeyTokenChange, ...] = ()
     """Key tokens to add, or to replace by rewrapped ones."""
     attachments: dict[str, bytes] = {}
     """Attachments to replace."""

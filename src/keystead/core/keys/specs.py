@@ -62,17 +62,17 @@ ALGORITHMS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = MappingProxyTyp
 """Algorithms by spec and usage. Each key has one usage."""
 
 
-def get_key_usages(spec: "KeySpec") -> tuple[str, ...]:
+def get_key_usages(spec: KeySpec) -> tuple[str, ...]:
     """Return the usages that keys of this spec can have."""
     return UNSUPPORTED_KEY_SPECS.get(spec) or tuple(ALGORITHMS[spec])
 
 
-def get_algorithms(spec: "KeySpec", usage: "KeyUsageType") -> tuple[str, ...]:
+def get_algorithms(spec: KeySpec, usage: KeyUsageType) -> tuple[str, ...]:
     """Return the algorithms that a key with this key spec and key usage supports."""
     return ALGORITHMS[spec][usage]
 
 
-def get_material_kind(spec: "KeySpec") -> MaterialKind:
+def get_material_kind(spec: KeySpec) -> MaterialKind:
     """Return whether keys of this spec are symmetric encryption keys, MAC keys or key pairs."""
     if spec == SYMMETRIC_DEFAULT:
         return "symmetric"

@@ -115,12 +115,12 @@ class Attribute(msgspec.Struct, frozen=True, gc=False):
     index: int = 0
 
     @classmethod
-    def of(cls, name: str, value: tuple[Item, ...] | int | str) -> "Attribute":
+    def of(cls, name: str, value: tuple[Item, ...] | int | str) -> Attribute:
         """Return a standard attribute with this value."""
         return cls(name, Item(Tag.ATTRIBUTE_VALUE, RULE_BY_ATTRIBUTE_NAME[name].type or ItemType.STRUCTURE, value))
 
     @classmethod
-    def from_item(cls, item: Item) -> "Attribute":
+    def from_item(cls, item: Item) -> Attribute:
         """Read an Attribute structure; raises KmipError if it is unsupported or malformed."""
         name, value = item.require(Tag.ATTRIBUTE_NAME).as_text(), item.require(Tag.ATTRIBUTE_VALUE)
         expected = get_rule(name).type

@@ -49,7 +49,7 @@ class KeyBlock(msgspec.Struct, frozen=True, gc=False):
     secret_type: int | None = None
 
     @classmethod
-    def from_item(cls, item: Item) -> "KeyBlock":
+    def from_item(cls, item: Item) -> KeyBlock:
         """Parse the TTLV structure of a key or secret; raises KmipError, for example if the key is wrapped."""
         object_type = _OBJECT_TYPE_BY_TAG.get(item.tag)
         if object_type is None:

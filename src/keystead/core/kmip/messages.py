@@ -27,7 +27,7 @@ class Version(NamedTuple):
     minor: int
 
     @classmethod
-    def from_item(cls, item: Item) -> "Version":
+    def from_item(cls, item: Item) -> Version:
         """Read a Protocol Version structure."""
         major, minor = item.require(Tag.PROTOCOL_VERSION_MAJOR), item.require(Tag.PROTOCOL_VERSION_MINOR)
         return cls(major.as_integer(), minor.as_integer())

@@ -56,7 +56,7 @@ class ObjectMetadata(msgspec.Struct, frozen=True, gc=False):
     block: KeyBlock
     attributes: tuple[Attribute, ...]
 
-    def keep_names(self, digests: Container[bytes]) -> "ObjectMetadata":
+    def keep_names(self, digests: Container[bytes]) -> ObjectMetadata:
         """Return the metadata without the unique names that do not have one of these digests."""
         unique = names.list_unique_names(self.attributes)
         lost = {name for name in unique if compute_name_digest(name) not in digests}
@@ -74,7 +74,7 @@ class ObjectMetadata(msgspec.Struct, frozen=True, gc=False):
         return encoded
 
     @classmethod
-    def decode(cls, encoded: bytes) -> "ObjectMetadata":
+    def decode(cls, encoded: bytes) -> ObjectMetadata:
         """Parse stored metadata; raises FormatError."""
         try:
             item = ttlv.decode(encoded[1:])
@@ -159,7 +159,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
         if self.state is State.ACTIVE:
             raise KmipError(Reason.PERMISSION_DENIED, "The object is active. Revoke it before you destroy it.")
 
-    def activate(self) -> "ManagedObject":
+    def activate(self) -> ManagedObject:
         """Return the object after the KMIP Activate operation (section 4.19)."""
         if self.state is not State.PRE_ACTIVE:
             raise KmipError(Reason.PERMISSION_DENIED, f"The object is {self.state.name}, and cannot be activated.")
@@ -167,7 +167,7 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
             Attribute.of(names.STATE, State.ACTIVE), Attribute.of(names.ACTIVATION_DATE, self.now)
         )
 
-    def revoke(self, reason: Item, occurred: Item | None) -> "ManagedObject":
+    def revoke(self, reason: Item, occurred: Item | None) -> ManagedObject:
         """Return the object after the KMIP Revoke operation (section 4.20). A repeated request changes nothing."""
         reason.reject_other_fields((Tag.REVOCATION_REASON_CODE, Tag.REVOCATION_MESSAGE))
         code = reason.require(Tag.REVOCATION_REASON_CODE).as_enumeration()
@@ -187,20 +187,20 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
             *[Attribute.of(name, date) for name, date in dates.items()],
         )
 
-    def add_attribute(self, attribute: Attribute) -> tuple["ManagedObject", Attribute]:
+    def add_attribute(self, attribute: Attribute) -> tuple[ManagedObject, Attribute]:
         """Perform AddAttribute; return the changed object, and the new attribute with its index."""
         self._require_changeable(attribute.name)
         added = assign_attribute_index(attribute, self.list_attributes())
         return self._with_attributes((*self.description.attributes, added)), added
 
-    def modify_attribute(self, attribute: Attribute) -> tuple["ManagedObject", Attribute]:
+    def modify_attribute(self, attribute: Attribute) -> tuple[ManagedObject, Attribute]:
         """Perform ModifyAttribute; return the changed object and the new attribute."""
         self._require_changeable(attribute.name)
         old = self._require_attribute_instance(attribute.name, attribute.index, Reason.INVALID_FIELD)
         changed = tuple([attribute if other is old else other for other in self.description.attributes])
         return self._with_attributes(changed), attribute
 
-    def delete_attribute(self, name: str, index: int) -> tuple["ManagedObject", Attribute]:
+    def delete_attribute(self, name: str, index: int) -> tuple[ManagedObject, Attribute]:
         """Perform DeleteAttribute; return the changed object and the deleted attribute."""
         if get_rule(name).access is not AttributeMutability.ALWAYS:
             raise KmipError(Reason.PERMISSION_DENIED, f"The attribute {name} cannot be deleted.")
@@ -242,9 +242,9 @@ class ManagedObject(msgspec.Struct, frozen=True, gc=False):
                 return attribute
         raise KmipError(reason_if_missing, f"The object has no attribute {name!r} with the index {index}.")
 
-    def _with_replaced_attributes(self, *attributes: Attribute) -> "ManagedObject":
+    def _with_replaced_attributes(self, *attributes: Attribute) -> ManagedObject:
         return self._with_attributes(replace_values(self.description.attributes, *attributes))
 
-    def _with_attributes(self, attributes: tuple[Attribute, ...]) -> "ManagedObject":
+    def _with_attributes(self, attributes: tuple[Attribute, ...]) -> ManagedObject:
         stamped = replace_values(attributes, Attribute.of(names.LAST_CHANGE_DATE, self.now))
         return structs.replace(self, description=ObjectMetadata(self.description.block, stamped))

@@ -32,7 +32,7 @@ class LocateQuery(msgspec.Struct, frozen=True, gc=False):
     limit: int | None
 
     @classmethod
-    def from_payload(cls, payload: Item) -> "LocateQuery":
+    def from_payload(cls, payload: Item) -> LocateQuery:
         """Read the request; raises KmipError.
 
         Offset Items is accepted in every KMIP version, because Percona sends it even in version 1.0.

@@ -64,22 +64,22 @@ class Item(msgspec.Struct, frozen=True, gc=False):
 
     tag: int
     type: ItemType
-    value: "tuple[Item, ...] | int | str | bytes"
+    value: tuple[Item, ...] | int | str | bytes
     """A boolean is 0 or 1, a date is in seconds since the Unix epoch, and a big integer stays in its bytes."""
 
     def __repr__(self) -> str:
         return f"<{describe_tag(self.tag)}: {self.type.name}>"
 
     @property
-    def fields(self) -> "tuple[Item, ...]":
+    def fields(self) -> tuple[Item, ...]:
         """The items of a structure."""
         return cast("tuple[Item, ...]", self.require_type(ItemType.STRUCTURE).value)
 
-    def find_all(self, tag: int) -> "list[Item]":
+    def find_all(self, tag: int) -> list[Item]:
         """Return the structure's fields with this tag."""
         return [field for field in self.fields if field.tag == tag]
 
-    def find(self, tag: int) -> "Item | None":
+    def find(self, tag: int) -> Item | None:
         """Return the structure's field with this tag, or None.
 
         Raises KmipError if it is repeated, which is ambiguous.
@@ -89,7 +89,7 @@ class Item(msgspec.Struct, frozen=True, gc=False):
             raise KmipError(Reason.INVALID_MESSAGE, f"{describe_tag(self.tag)} has more than one {describe_tag(tag)}.")
         return found[0] if found else None
 
-    def require(self, tag: int) -> "Item":
+    def require(self, tag: int) -> Item:
         """Return a required field."""
         found = self.find(tag)
         if found is None:
@@ -106,7 +106,7 @@ class Item(msgspec.Struct, frozen=True, gc=False):
                 message = f"{describe_tag(field.tag)} is not supported in this {describe_tag(self.tag)}."
                 raise KmipError(Reason.FEATURE_NOT_SUPPORTED, message)
 
-    def require_type(self, expected: ItemType) -> "Item":
+    def require_type(self, expected: ItemType) -> Item:
         """Return the item if it has this type."""
         if self.type is not expected:
             message = f"{describe_tag(self.tag)} must have the type {expected.name}, but has {self.type.name}."

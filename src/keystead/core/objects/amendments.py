@@ -38,7 +38,7 @@ class Amendment(msgspec.Struct, frozen=True, array_like=True, gc=False, kw_only=
     seal: bytes = b""
     """Authentication tag over ``description``. Empty if the object was stored without authenticated headers."""
 
-    def with_data_key(self, new: StoredDataKey) -> "Amendment":
+    def with_data_key(self, new: StoredDataKey) -> Amendment:
         """Return this record with a re-encrypted data key added at the front of ``data_keys``.
 
         One copy of the data key is kept for each older version of the same KMS key, because a key database restored

@@ -151,7 +151,7 @@ def reencrypt_bucket_record(sealed: bytes, name: str, keys: SealingKeys, randomn
         if _parse_encrypted_bucket_records(sealed)[0].generation >= keys[0].generation:
             return b""
         return encrypt_bucket_record(decrypt_bucket_record(sealed, name, keys), keys, randomness, sealed)
-    except (SealError, FormatError):
+    except SealError, FormatError:
         return b""
 
 

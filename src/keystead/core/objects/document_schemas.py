@@ -20,7 +20,7 @@ _MAX_QUOTED_CHARACTERS: Final = 50
 class ElementSchema(msgspec.Struct, frozen=True):
     """The children that an element may have. An element without any contains text."""
 
-    children: Mapping[str, "ElementSchema"] = {}
+    children: Mapping[str, ElementSchema] = {}
     is_repeatable: bool = False
     is_required: bool = False
 

@@ -51,7 +51,7 @@ def parse_document(content: bytes, max_elements: int = MAX_ELEMENTS) -> ET.Eleme
         raise _build_limit_error(_MAX_ATTRIBUTES, "attributes in one element")
     try:
         return _BoundedTreeBuilder(max_elements).build(content)
-    except (expat.ExpatError, LookupError, ValueError):  # the last two come from invalid encodings
+    except expat.ExpatError, LookupError, ValueError:  # the last two come from invalid encodings
         raise build_malformed_xml_error() from None
 
 

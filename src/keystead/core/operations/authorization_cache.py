@@ -29,11 +29,11 @@ class AuthorizationCache:
         self._requests: Cache[Hashable, _ConditionKeyDependencies] = Cache("decisions", memory)
         self._allowed: Cache[Hashable, bool] = Cache("condition_values", memory)
 
-    def find(self, authorization: AuthorizationRequest) -> "_ConditionKeyDependencies | None":
+    def find(self, authorization: AuthorizationRequest) -> _ConditionKeyDependencies | None:
         """Return the condition keys that policies read when they allowed this request; None if they never did."""
         return self._requests.get(_build_cache_key(authorization))
 
-    def allows(self, keys_read: "_ConditionKeyDependencies", values: Sequence[ConditionValues]) -> bool:
+    def allows(self, keys_read: _ConditionKeyDependencies, values: Sequence[ConditionValues]) -> bool:
         """Whether the request for which ``find`` returned ``keys_read`` was already allowed with these values."""
         return self._allowed.get((keys_read, keys_read.read_values(values))) is not None
 
@@ -78,7 +78,7 @@ class _ConditionKeyDependencies:
             context.keys_read.issubset(names) for context, names in zip(request_context, self.names, strict=True)
         )
 
-    def merge(self, request_context: Sequence[RequestContext]) -> "_ConditionKeyDependencies":
+    def merge(self, request_context: Sequence[RequestContext]) -> _ConditionKeyDependencies:
         return _ConditionKeyDependencies(
             context.keys_read.union(names) for context, names in zip(request_context, self.names, strict=True)
         )

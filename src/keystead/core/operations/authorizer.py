@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
 
 from keystead.core.identities.caller import build_caller_principal, list_attached_policies
 from keystead.core.keys.attachments import KeyGrant, decode_grants
@@ -45,8 +44,6 @@ from keystead.core.policy.signers import find_required_request_signers
 from keystead.errors import FormatError, RecordError, ServiceError
 from keystead.identifiers import AccountId
 from keystead.primitives.cache import PROCESS_BUDGET, Cache, CacheBudget
-
-T = TypeVar("T")
 
 
 class PolicyAuthorizer:
@@ -203,7 +200,7 @@ class PolicyAuthorizer:
         stored = replace_arns_by_ids(policy, PolicyKind.KEY, context.claims.existing_principals, context.account)
         return ValidatedPolicy(stored, find_required_request_signers(compiled))
 
-    def _evaluate_with_rate_limit(self, context: OperationContext, work: Callable[[PolicyEvaluationBudget], T]) -> T:
+    def _evaluate_with_rate_limit[T](self, context: OperationContext, work: Callable[[PolicyEvaluationBudget], T]) -> T:
         return self._throttle.run(context.claims.account, context.now, work)
 
     def _evaluate(

@@ -4,7 +4,7 @@ Names of condition keys ignore case and are lower case here. Booleans are ``true
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from msgspec import Struct
 
@@ -33,14 +33,13 @@ from keystead.identifiers import AccountId, Region
 from keystead.primitives.digest import sha256
 
 ConditionKeys: TypeAlias = dict[str, ConditionValue]
-_Request_co = TypeVar("_Request_co", covariant=True)
 
 
-class ConditionInputs(Struct, Generic[_Request_co], frozen=True, gc=False):
+class ConditionInputs[Request](Struct, frozen=True, gc=False):
     """The inputs from which an operation's own condition keys are computed."""
 
     claims: Claims
-    request: _Request_co
+    request: Request
     keys: tuple[VerifiedKeyRecord, ...]
     """All keys that the request needs."""
     key_index: int | None

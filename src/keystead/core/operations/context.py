@@ -119,7 +119,7 @@ class ValidatedPolicy(msgspec.Struct, frozen=True, gc=False):
 class Authorizer(Protocol):
     """Authorizes requests by policies and grants. Denies by default."""
 
-    def authorize(self, context: "OperationContext", access: ActionOnResource) -> RequestContext | None:
+    def authorize(self, context: OperationContext, access: ActionOnResource) -> RequestContext | None:
         """Check that the caller may perform one action on one resource.
 
         Returns the request context, which records the condition keys that the policies tested, so that the decision can
@@ -132,7 +132,7 @@ class Authorizer(Protocol):
 
     def was_allowed(
         self,
-        context: "OperationContext",
+        context: OperationContext,
         authorization: AuthorizationRequest,
         accesses: Callable[[], Sequence[ActionOnResource]],
     ) -> bool:
@@ -147,7 +147,7 @@ class Authorizer(Protocol):
     ) -> None:
         """Cache the decision that a request is allowed, along with the condition keys that the decision depends on."""
 
-    def charge_evaluation_steps(self, context: "OperationContext", steps: int) -> None:
+    def charge_evaluation_steps(self, context: OperationContext, steps: int) -> None:
         """Count expensive work, such as policy evaluation, against the rate limit of the caller's account.
 
         Raises:
@@ -161,21 +161,21 @@ class Authorizer(Protocol):
         """Cache the grants that a change gives the key, by the digest of their encoding. They must be sorted by ID."""
 
     def authorize_grant_retirement(
-        self, context: "OperationContext", access: ActionOnResource, grant: Grant, issuer: AccountId
+        self, context: OperationContext, access: ActionOnResource, grant: Grant, issuer: AccountId
     ) -> None:
         """Raise AccessDeniedException unless the caller may retire this grant, which the account ``issuer`` created."""
 
-    def distinguishes_keys(self, context: "OperationContext", old: VerifiedKeyRecord, new: VerifiedKeyRecord) -> bool:
+    def distinguishes_keys(self, context: OperationContext, old: VerifiedKeyRecord, new: VerifiedKeyRecord) -> bool:
         """Whether the policy that both keys have treats them differently because of their ARNs."""
 
     def may_gain_access(
-        self, context: "OperationContext", actions: Sequence[str], old: VerifiedKeyRecord, new: VerifiedKeyRecord
+        self, context: OperationContext, actions: Sequence[str], old: VerifiedKeyRecord, new: VerifiedKeyRecord
     ) -> bool:
         """Whether the ARN of ``new``, which has the policy of ``old``, may help the caller to one of these actions."""
 
     def validate_policy(
         self,
-        context: "OperationContext",
+        context: OperationContext,
         access: ActionOnResource,
         policy: str,
         *,

@@ -118,7 +118,7 @@ class Operation:
     """Returns the principals that the authentication service must confirm before a module gets the request."""
     rename_principals: ResponseRenamer | None = None
     """Set if the response contains principals, which are stored by unique id and shown by ARN."""
-    other_region: "CrossRegionStep | None" = None
+    other_region: CrossRegionStep | None = None
     """The other region's part in a multi-Region operation. The regions take turns until one returns a response."""
 
     first_action: str = ""

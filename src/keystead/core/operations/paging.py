@@ -9,14 +9,12 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Iterable, Mapping
 from itertools import accumulate
 from types import MappingProxyType
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from keystead.core.keys.record import KeyRecord, VerifiedKeyRecord
 from keystead.core.protocols.aws_json.extension import LIST_KEY_MATERIALS_OPERATION, SEARCH_KEYS_OPERATION
 from keystead.errors import ServiceError
 from keystead.primitives.digest import sha256
-
-T = TypeVar("T")
 
 _MARKER_FORMAT_WITHOUT_CHECKSUM: Final = "1"
 """For markers whose positions are ids or names, in lists that cover a whole account."""
@@ -108,7 +106,7 @@ def _encode_base64url(text: bytes) -> str:
     return urlsafe_b64encode(text).decode().rstrip("=")
 
 
-def paginate(
+def paginate[T](
     operation: str, owner: str, entries: Iterable[T], name: Callable[[T], str], limit: int | None, marker: str | None
 ) -> tuple[list[T], str | None]:
     """Return one page of ``entries``, sorted by their unique names, and the marker of the next page or None.

@@ -5,13 +5,12 @@ service to the others with policies that are expensive to evaluate.
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from keystead.errors import ServiceError
 
 MAX_EVALUATION_STEPS: Final = 100_000
 """Limit for one decision, or for parsing one policy. A step takes 0.1 to 0.4 µs."""
-T = TypeVar("T")
 MAX_STEPS_EXEMPT_FROM_RATE_LIMIT: Final = 2_000
 """Work of up to this many steps is never throttled or charged. Nearly every policy needs fewer."""
 EVALUATION_STEPS_PER_MS: Final = 1_000
@@ -65,7 +64,7 @@ class EvaluationThrottle:
         self._debt_until: dict[str, int] = {}
         """For each account, the time in milliseconds until which its rate is already used up."""
 
-    def run(self, account: str, now: int, work: Callable[[PolicyEvaluationBudget], T]) -> T:
+    def run[T](self, account: str, now: int, work: Callable[[PolicyEvaluationBudget], T]) -> T:
         """Call ``work`` with a budget, charge the steps it spent to the account, and return its result.
 
         Raises:

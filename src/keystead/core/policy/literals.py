@@ -66,7 +66,7 @@ def parse_base64(text: str) -> bytes | None:
     """Parse base64 (RFC 4648, section 4)."""
     try:
         return b64decode(text, validate=True)
-    except (Error, ValueError):
+    except Error, ValueError:
         return None
 
 
@@ -78,7 +78,7 @@ class IpRange(msgspec.Struct, frozen=True, gc=False):
     """Number of bits after the prefix."""
     prefix: int
 
-    def contains_address(self, address: "IpRange") -> bool:
+    def contains_address(self, address: IpRange) -> bool:
         """Whether the range contains the address."""
         return address.family == self.family and address.prefix >> self.shift == self.prefix
 

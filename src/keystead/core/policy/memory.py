@@ -10,7 +10,7 @@ from typing import Final
 from keystead.core.policy.document import Statement
 
 _STATEMENT_BYTES: Final = 2_200
-_CONDITION_BYTES: Final = 2_600
+_CONDITION_BYTES: Final = 3_200
 _NAME_BYTES: Final = 100
 _VALUE_BYTES: Final = 250
 _PATTERN_BYTES: Final = 1_100

@@ -106,7 +106,7 @@ def find_policy_principals(text: str) -> frozenset[str]:
         return _NO_PRINCIPALS.union(
             *[parse_principals(element).identities for element in elements if element is not None]
         )
-    except (msgspec.DecodeError, UnicodeError, RecursionError, ServiceError):
+    except msgspec.DecodeError, UnicodeError, RecursionError, ServiceError:
         return _NO_PRINCIPALS
 
 

@@ -6,7 +6,7 @@ inverts the result.
 
 from collections.abc import Callable, Mapping, Sequence
 from operator import eq, ge, gt, le, lt
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import msgspec
 
@@ -33,7 +33,6 @@ from keystead.core.policy.variables import (
     substitute_variables,
 )
 
-T = TypeVar("T")
 ValueTest: TypeAlias = Callable[[str, ConditionValues, PolicyEvaluationBudget], bool]
 """Returns whether a request's value matches one of the policy's values, and charges the work to the budget."""
 ComparisonCompiler: TypeAlias = Callable[[Sequence[Template]], ValueTest]
@@ -150,7 +149,7 @@ def _split_arn_template(value: Template) -> list[Template]:
     return [tuple(parts) for parts in arn_fields]
 
 
-def _parse_values(values: Sequence[Template], parse: Callable[[str], T | None], expected: str) -> list[T]:
+def _parse_values[T](values: Sequence[Template], parse: Callable[[str], T | None], expected: str) -> list[T]:
     policy_values = []
     for text in map(_join_literal_parts, values):
         value = parse(text)
@@ -160,7 +159,7 @@ def _parse_values(values: Sequence[Template], parse: Callable[[str], T | None], 
     return policy_values
 
 
-def _build_typed_comparison(
+def _build_typed_comparison[T](
     parse: Callable[[str], T | None], expected: str, compare: Callable[[Any, Any], bool]
 ) -> ComparisonCompiler:
     def comparison(values: Sequence[Template]) -> ValueTest:
@@ -213,7 +212,7 @@ def _compile_equals_ignoring_case(values: Sequence[Template]) -> ValueTest:
     return test
 
 
-def _build_ordering_operators(
+def _build_ordering_operators[T](
     prefix: str, parse: Callable[[str], T | None], expected: str
 ) -> dict[str, ConditionOperator]:
     equal = _build_typed_comparison(parse, expected, eq)

@@ -4,7 +4,7 @@ message = version (1 byte, 1) || MessagePack array || signature
 """
 
 from collections.abc import Callable, Mapping
-from typing import Final, Generic, Protocol, TypeAlias, TypeVar
+from typing import Final, Protocol, TypeAlias
 
 from keystead.core.domain.state import DomainState
 from keystead.core.encoding import StrictCodec
@@ -12,8 +12,6 @@ from keystead.errors import FormatError, NotAMember, ProofExpired
 from keystead.identifiers import ModuleId
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import ED25519_SIGNATURE_BYTES, verify_ed25519
-
-T = TypeVar("T")
 
 
 class MessageSignedByModule(Protocol):
@@ -28,14 +26,12 @@ class MessageSignedByModule(Protocol):
         """When the customer's request, and with it this message, expires, in milliseconds since the Unix epoch."""
 
 
-M = TypeVar("M", bound=MessageSignedByModule)
-
 SignFunction: TypeAlias = Callable[[DomainSeparationLabel, bytes], bytes]
 """Signs a message under a label with Ed25519."""
 _FORMAT_VERSION_BYTE: Final = b"\x01"
 
 
-class SignedMessageCodec(Generic[T]):
+class SignedMessageCodec[T]:
     """Codec for signed messages of one type."""
 
     def __init__(self, kind: type[T], label: DomainSeparationLabel, name: str) -> None:
@@ -66,7 +62,7 @@ def get_active_member_keys(state: DomainState) -> dict[ModuleId, bytes]:
     return {member.id: member.ed25519 for member in state.members if member.id in state.active_member_ids}
 
 
-def verify_module_message(
+def verify_module_message[M: MessageSignedByModule](
     codec: SignedMessageCodec[M], encoded: bytes, members: Mapping[ModuleId, bytes], now: int
 ) -> M:
     """Verify and decode a module's message; ``members`` is the result of ``get_active_member_keys``.

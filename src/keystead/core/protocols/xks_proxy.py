@@ -5,7 +5,7 @@ https://github.com/aws/aws-kms-xksproxy-api-spec
 
 from datetime import UTC, datetime
 from http import HTTPStatus
-from typing import Annotated, Final, Literal, TypeVar
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec import Meta
@@ -17,8 +17,6 @@ from keystead.core.request_ids import format_request_id
 from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore
 from keystead.errors import FormatError
 from keystead.primitives.digest import sha256
-
-T = TypeVar("T")
 
 SIGNING_SERVICE_NAME: Final = "kms-xks-proxy"
 URL_SCHEME: Final = "https://"
@@ -174,13 +172,13 @@ def build_proxy_request(store: KeyStore, region: str, action: str, payload: XksR
     return ProxyRequest(host, path, {**headers, "content-type": "application/json"}, body)
 
 
-def parse_response(status: int, body: bytes, expected: type[T]) -> T:
+def parse_response[T](status: int, body: bytes, expected: type[T]) -> T:
     """Parse a response; raises KeyStoreError if it is an error or malformed."""
     try:
         if status == HTTPStatus.OK:
             return msgspec.json.decode(body, type=expected)
         failure = msgspec.json.decode(body, type=_ErrorResponse)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise KeyStoreError(KeyStoreFailure.UNREADABLE) from None
     raise KeyStoreError(_FAILURES_BY_ERROR_NAME.get(failure.error_name, KeyStoreFailure.UNREADABLE))
 

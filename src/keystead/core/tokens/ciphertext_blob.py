@@ -73,7 +73,7 @@ class CiphertextBlob(msgspec.Struct, frozen=True, gc=False):
         return b"".join((encode_header(self.key_id, self.version, self._format), self.nonce, number, self.sealed))
 
     @classmethod
-    def decode(cls, encoded: bytes) -> "CiphertextBlob":
+    def decode(cls, encoded: bytes) -> CiphertextBlob:
         """Parse a blob; raises FormatError."""
         if is_too_short(encoded):
             raise FormatError("the ciphertext blob is too short")
@@ -189,7 +189,7 @@ class CiphertextFromKeyStore(msgspec.Struct, frozen=True, kw_only=True, gc=False
         return vector + metadata + self.tag + self.ciphertext
 
     @classmethod
-    def decode(cls, encoded: bytes) -> "CiphertextFromKeyStore":
+    def decode(cls, encoded: bytes) -> CiphertextFromKeyStore:
         """Parse the layer of encryption that a custom key store added to a ciphertext; raises FormatError."""
         vector, rest = _split_length_prefixed(encoded)
         metadata, rest = _split_length_prefixed(rest)

@@ -69,7 +69,7 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
         return b"".join((encode_header(self.sealed_class, self.domain_key), self.nonce, self.sealed))
 
     @classmethod
-    def decode(cls, encoded: bytes, expected: SealedContentType) -> "Envelope":
+    def decode(cls, encoded: bytes, expected: SealedContentType) -> Envelope:
         """Parse an envelope; raises FormatError if its content type or format version is not the expected one."""
         if len(encoded) < _NONCE_END_OFFSET + OVERHEAD_BYTES:
             raise FormatError("the sealed envelope is too short")

@@ -9,7 +9,6 @@ from typing import Any, get_type_hints
 import msgspec
 
 from keystead.host.config.common_schema import SET_BY_UP_COMMAND_ANNOTATION
-from keystead.host.config.toml_io import Configuration
 
 
 def find_editable_fields(schema_type: type[msgspec.Struct]) -> list[str]:
@@ -22,7 +21,7 @@ def find_editable_fields(schema_type: type[msgspec.Struct]) -> list[str]:
     ]
 
 
-def preserve_edits(generated: Configuration, previous: Configuration) -> Configuration:
+def preserve_edits[Configuration: msgspec.Struct](generated: Configuration, previous: Configuration) -> Configuration:
     """Copy the fields that operators may edit from the previous configuration into a newly generated one.
 
     The same is done for the section of each region.

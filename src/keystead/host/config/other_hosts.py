@@ -8,7 +8,7 @@ hosts that the domain token lists. Once the second file exists, its hosts replac
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -85,10 +85,9 @@ class PeerHostAddresses(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
         return self.sockets.replace("HOST", host.name).replace("ROLE", service)
 
 
-Configuration = TypeVar("Configuration", bound=msgspec.Struct)
-
-
-def load_config_with_peer_addresses(path: Path, schema_type: type[Configuration]) -> Configuration:
+def load_config_with_peer_addresses[Configuration: msgspec.Struct](
+    path: Path, schema_type: type[Configuration]
+) -> Configuration:
     """Load a service's configuration, and add the hosts from its ``hosts`` file; raises OperatorError."""
     configuration = load(path, schema_type)
     file = getattr(configuration, "hosts", "")
@@ -122,7 +121,9 @@ def _get_domain_directory(configuration: msgspec.Struct) -> Path:
     return Path(getattr(regions[0] if regions else configuration, "domain_directory"))  # noqa: B009 - all have one
 
 
-def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> Configuration:  # noqa: PLR0911 - by service
+def add_other_hosts[Configuration: msgspec.Struct](  # noqa: PLR0911 - by service
+    configuration: Configuration, others: PeerHostAddresses
+) -> Configuration:
     """Return a service's configuration with the addresses of the remote services that it uses."""
     match configuration:
         case schema.CoordinatorConfiguration():
@@ -181,10 +182,7 @@ def add_other_hosts(configuration: Configuration, others: PeerHostAddresses) -> 
             return configuration
 
 
-Region = TypeVar("Region", bound=schema.RegionConfiguration)
-
-
-def _add_remote_modules(region: Region, others: PeerHostAddresses) -> Region:
+def _add_remote_modules[Region: schema.RegionConfiguration](region: Region, others: PeerHostAddresses) -> Region:
     return replace(region, remote_modules=[*region.remote_modules, *others.module_addresses])
 
 

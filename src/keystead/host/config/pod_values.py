@@ -6,7 +6,7 @@ so that an installation of any age can change its pods and services.
 
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -18,8 +18,6 @@ from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.data_directory import INSTALLATION_FILE, Installation
 from keystead.host.listener import ALL_ADDRESSES
-
-Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 
 MAIN_CONFIGURATION_NAME: Final = "role"
 """All pods of a workload have the same command line, so each finds its service's configuration under this name."""
@@ -163,7 +161,7 @@ def _choose_issuer_hosts(fetcher: FetcherValues | None, initial: Mapping[str, by
     return tuple(dict.fromkeys((*hosts, *fetcher.token_files)))
 
 
-def _inherit_initial_file(
+def _inherit_initial_file[Configuration: msgspec.Struct](
     name: str, derived: Configuration, initial: Mapping[str, bytes], derived_fields: Collection[str]
 ) -> Configuration:
     """Keep the options of ``keystead init`` and later edits. An added pod takes those of its workload's first pod."""
@@ -176,7 +174,9 @@ def _inherit_initial_file(
     return derived
 
 
-def _merge(initial: Configuration, derived: Configuration, derived_fields: Collection[str]) -> Configuration:
+def _merge[Configuration: msgspec.Struct](
+    initial: Configuration, derived: Configuration, derived_fields: Collection[str]
+) -> Configuration:
     fields = asdict(derived)
     changes = {name: value for name, value in fields.items() if name in derived_fields}
     if "regions" in fields:
@@ -201,7 +201,9 @@ def _apply_values(configuration: msgspec.Struct, service: str, values: PodValues
             return configuration
 
 
-def _set_fields(name: str, configuration: Configuration, fields: Mapping[str, Any]) -> Configuration:
+def _set_fields[Configuration: msgspec.Struct](
+    name: str, configuration: Configuration, fields: Mapping[str, Any]
+) -> Configuration:
     advice = "correct the value config of this service; docs/reference/configuration.md lists the fields"
     if reserved := fields.keys() & {*_DERIVED_FIELDS, *_DATABASE_FIELDS, "regions", "domain"}:
         raise UsageError(f"the chart itself sets {', '.join(sorted(reserved))} for {name}", advice)
@@ -216,7 +218,9 @@ def _set_fields(name: str, configuration: Configuration, fields: Mapping[str, An
         raise UsageError(f"the configuration of {name} is invalid: {error}", advice) from None
 
 
-def _decode(initial: Mapping[str, bytes], name: str, kind: type[Configuration]) -> Configuration:
+def _decode[Configuration: msgspec.Struct](
+    initial: Mapping[str, bytes], name: str, kind: type[Configuration]
+) -> Configuration:
     file = f"{name}.toml"
     if file not in initial:
         raise NotFoundError(

@@ -464,7 +464,7 @@ class LinkConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknown_fi
     """Port to listen on."""
     offers: dict[Name, str] = {}
     """Services that other hosts may use, such as ``module-1 = "unix:run/module-1.sock"``; reloaded at runtime."""
-    peers: "list[LinkPeer]" = []
+    peers: list[LinkPeer] = []
     """The other hosts, with the fields of the table that follows; reloaded at runtime."""
     sockets: str = "unix:run/HOST/ROLE.sock"
     """Template for the local sockets that lead to peers' services; HOST is the peer's name, and ROLE the service's."""

@@ -1,11 +1,9 @@
 """Annotations of the settings, from which commands derive what they know about each option."""
 
 from collections.abc import Iterator
-from typing import NamedTuple, TypeVar, get_type_hints
+from typing import NamedTuple, get_type_hints
 
 import msgspec
-
-Note = TypeVar("Note")
 
 
 class Option(NamedTuple):
@@ -17,7 +15,7 @@ class Option(NamedTuple):
     """The field of the service's configuration, if the value is written there."""
 
 
-def collect_annotations(settings_type: type[msgspec.Struct], kind: type[Note]) -> dict[str, Note]:
+def collect_annotations[Note](settings_type: type[msgspec.Struct], kind: type[Note]) -> dict[str, Note]:
     """Return the annotations of one kind, by the name of their setting."""
     found = {}
     for name, hint in get_type_hints(settings_type, include_extras=True).items():

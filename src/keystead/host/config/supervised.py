@@ -23,7 +23,7 @@ from keystead.host.config.supervised_settings import (
     is_restored,
     read_restored_settings,
 )
-from keystead.host.config.toml_io import Configuration, dump, load, replace_fields
+from keystead.host.config.toml_io import dump, load, replace_fields
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     LOG_DIRECTORY,
@@ -253,7 +253,7 @@ def _prepare_process(name: str, kind: str, configuration: msgspec.Struct, locati
     )
 
 
-def _apply_edits(generated: Configuration, path: Path) -> Configuration:
+def _apply_edits[Configuration: msgspec.Struct](generated: Configuration, path: Path) -> Configuration:
     """Return a newly generated configuration, keeping any edits that the operator made to the file at ``path``.
 
     In a restored directory, which has no such file yet, the edits come from the backup.

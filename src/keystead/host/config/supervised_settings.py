@@ -48,7 +48,7 @@ def read_last_options(data: Path) -> list[str]:
     """Return the options of the last start, each as ``--name`` or ``--name=value``; nothing if they are unknown."""
     try:
         return shlex.split(read_small_file(data / RUN_DIRECTORY / OPTIONS_FILE).decode())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
 
 

@@ -5,7 +5,7 @@ import tomllib
 from functools import lru_cache
 from math import inf
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -16,10 +16,9 @@ from keystead.host.small_files import read_small_file
 _ERROR_POSITION_PATTERN: Final = re.compile(r"at line (\d+), column (\d+)")
 _BARE_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_-]+")
 """Keys that TOML allows without quotes."""
-Configuration = TypeVar("Configuration", bound=msgspec.Struct)
 
 
-def load(path: Path, schema_type: type[Configuration]) -> Configuration:
+def load[Configuration: msgspec.Struct](path: Path, schema_type: type[Configuration]) -> Configuration:
     """Read a configuration file; raises OperatorError naming the file and the invalid field."""
     try:
         content = read_small_file(path)
@@ -43,7 +42,9 @@ def read_monitoring_address(config: Path) -> str | None:
     return load(config, _MonitoringSettings).monitoring
 
 
-def decode(encoded: bytes, path: Path, schema_type: type[Configuration]) -> Configuration:
+def decode[Configuration: msgspec.Struct](
+    encoded: bytes, path: Path, schema_type: type[Configuration]
+) -> Configuration:
     """Parse the content of a configuration file; raises OperatorError like ``load``."""
     try:
         content = _parse_toml(encoded)
@@ -61,7 +62,9 @@ def read_fields(configuration: msgspec.Struct) -> dict[str, Any]:
     return fields | fields["regions"].pop(0) if fields.get("regions") else fields
 
 
-def replace_fields(configuration: Configuration, changes: dict[str, Any]) -> Configuration:
+def replace_fields[Configuration: msgspec.Struct](
+    configuration: Configuration, changes: dict[str, Any]
+) -> Configuration:
     """Change some of the values that ``read_fields`` returns; raises OperatorError if the schema rejects one."""
     fields = read_fields(configuration) | changes
     if regions := getattr(configuration, "regions", None):

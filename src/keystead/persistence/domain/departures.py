@@ -19,7 +19,7 @@ def find_last_departure(directory: Path, state: DomainState, now: int) -> int:
     versions = (*range(1, first + 1), *later)
     try:
         return min(_read_last_departure(directory, versions), now)
-    except (OSError, Refusal):
+    except OSError, Refusal:
         return now
 
 

@@ -8,7 +8,7 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL, get_level_of_schema_revision
 from keystead.core.ports import Clock
@@ -18,7 +18,6 @@ from keystead.persistence.database import Database, Queries
 if TYPE_CHECKING:
     from keystead.persistence.engines.standbys import PostgresqlStandbys
 
-T = TypeVar("T")
 _POSTGRESQL_SCHEMES: Final = ("postgresql://", "postgres://")
 _SERVER_PATTERN: Final = r"(?:\[[^\]/?#@]+\]|[^\[\]:/?#@,]*)(?::[0-9]{0,5})?"
 _URL_PATTERN: Final = re.compile(
@@ -70,7 +69,7 @@ def open_database(repository: str) -> Database:
 
 def open_standbys(
     repository: str, database: Database, primary: Queries, clock: Clock, max_lag_seconds: float
-) -> "PostgresqlStandbys | None":
+) -> PostgresqlStandbys | None:
     """Return a reader for the repository's standbys (see ``PostgresqlStandbys``); None if it has only one server."""
     if not is_postgresql_url(repository):
         return None
@@ -112,7 +111,7 @@ async def open_database_context(repository: str) -> AsyncIterator[Database]:
         await database.close()
 
 
-def run_on_database(repository: str, action: Callable[[Database], Awaitable[T]]) -> T:
+def run_on_database[T](repository: str, action: Callable[[Database], Awaitable[T]]) -> T:
     """Open a database for one action, in a thread without an event loop; raises RepositoryError."""
 
     async def run() -> T:

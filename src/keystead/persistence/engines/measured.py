@@ -3,15 +3,12 @@
 from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Sequence
 from time import monotonic
-from typing import TypeVar
 
 from keystead.core import metrics
 from keystead.core.common_metrics import Sample
 from keystead.core.metrics import DurationHistogram
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence import database
-
-T = TypeVar("T")
 
 
 class MeasuredDatabase(database.Database):
@@ -43,7 +40,7 @@ class MeasuredDatabase(database.Database):
         """Run ``Database.scan`` on the wrapped database."""
         return await self._measure_call("scan", self._database.scan(statement, values))
 
-    def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
+    def write[T](self, work: database.TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
         """Run ``Database.write`` on the wrapped database."""
         return self._measure_call("write", self._database.write(work, contended))
 
@@ -55,7 +52,7 @@ class MeasuredDatabase(database.Database):
         """Close the wrapped database."""
         await self._database.close()
 
-    async def _measure_call(self, call: str, awaited: Awaitable[T]) -> T:
+    async def _measure_call[T](self, call: str, awaited: Awaitable[T]) -> T:
         began = self._now()
         try:
             return await awaited

@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import cache, partial
 from itertools import chain, count
 from pathlib import Path
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 from urllib.parse import parse_qs, urlencode
 
 import asyncpg
@@ -33,7 +33,6 @@ from keystead.persistence.engines.postgresql_options import (
 from keystead.persistence.keys.grouped_writes import WriteGrouper
 from keystead.primitives.randomness import SystemRandomness
 
-T = TypeVar("T")
 Connection: TypeAlias = Any
 """An asyncpg connection. asyncpg has no type annotations."""
 
@@ -127,11 +126,11 @@ class PostgresqlDatabase(database.Database):
         """Run a potentially slow query, with a longer timeout than ``fetch``, and return its rows."""
         return await self._fetch(statement, values, SCAN_TIMEOUT_SECONDS)
 
-    async def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> T:
+    async def write[T](self, work: database.TransactionWork[T], contended: Hashable = None) -> T:
         """Run work in a transaction, and return its result once it is durable."""
         return await (self._write(work) if contended is None else self._grouped.write(work, contended))
 
-    async def _write(self, work: database.TransactionWork[T]) -> T:
+    async def _write[T](self, work: database.TransactionWork[T]) -> T:
         writer = await self._writers.get()
         writer.reset()
         try:
@@ -139,7 +138,9 @@ class PostgresqlDatabase(database.Database):
         finally:
             self._writers.put_nowait(writer)
 
-    async def _commit_unless_stalled(self, commit: Callable[[Connection], Awaitable[T]], connection: Connection) -> T:
+    async def _commit_unless_stalled[T](
+        self, commit: Callable[[Connection], Awaitable[T]], connection: Connection
+    ) -> T:
         """Run ``commit``, unless it would add to the sessions that wait for a standby.
 
         The server keeps such a session after its client has left. Ending it would expose its commit (ADR 0084).
@@ -205,7 +206,7 @@ class PostgresqlDatabase(database.Database):
         )
         return rows
 
-    async def _run_with_retries(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
+    async def _run_with_retries[T](self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
         """Run ``attempt`` on a pooled connection, retrying transient failures for ``RETRY_TIMEOUT_SECONDS``."""
         loop = asyncio.get_running_loop()
         deadline, backoff = (
@@ -225,7 +226,7 @@ class PostgresqlDatabase(database.Database):
                 raise to_unavailable_error(error) from None
             await asyncio.sleep(delay)
 
-    async def _run_once(self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
+    async def _run_once[T](self, attempt: Callable[[Connection], Awaitable[T]]) -> T:
         pool = await self._get_pool()
         connection = await _acquire_connection(pool)
         try:
@@ -271,7 +272,7 @@ async def _acquire_connection(pool: Any) -> Connection:  # noqa: ANN401 - asyncp
     """
     try:
         return await pool.acquire(timeout=STATEMENT_TIMEOUT_SECONDS)
-    except (asyncpg.InvalidPasswordError, ssl.SSLCertVerificationError):
+    except asyncpg.InvalidPasswordError, ssl.SSLCertVerificationError:
         async with asyncio.timeout(STATEMENT_TIMEOUT_SECONDS):
             while pool.get_size():
                 # The pool hands out the slot that came back last, which is the one that has just failed to connect.
@@ -369,7 +370,7 @@ class _ExactlyOnceTransactionRunner:
         """
         self._in_doubt = None
 
-    async def run(self, work: database.TransactionWork[T], connection: Connection) -> T:
+    async def run[T](self, work: database.TransactionWork[T], connection: Connection) -> T:
         """Run ``work`` in a transaction, and return its result.
 
         If the previous attempt lost its connection during COMMIT but did commit, its result is returned instead.

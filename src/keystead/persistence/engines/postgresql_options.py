@@ -115,7 +115,7 @@ def _read_service(name: str) -> dict[str, str]:
     services = configparser.ConfigParser(interpolation=None)
     try:
         services.read(file)
-    except (configparser.Error, UnicodeError):  # whose message may quote a password
+    except configparser.Error, UnicodeError:  # whose message may quote a password
         raise build_parameter_error(f"service={name}", f"correct the syntax of {file}") from None
     return dict(services[name]) if services.has_section(name) else {}
 

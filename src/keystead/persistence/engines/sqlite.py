@@ -15,7 +15,7 @@ from itertools import chain
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 from keystead.errors import OperatorError, RepositoryBusy, RepositoryUnavailable
 from keystead.persistence import database, schema
@@ -67,9 +67,8 @@ class WriteQueue:
             fcntl.flock(self._directory_fd, fcntl.LOCK_UN)
 
 
-T = TypeVar("T")
 Connection: TypeAlias = sqlite3.Connection
-Job: TypeAlias = Callable[[Connection], T]
+type Job[T] = Callable[[Connection], T]
 """A function that runs in a shared transaction. If it raises, only its own changes are rolled back."""
 
 READ_TIMEOUT_SECONDS: Final = 0.1
@@ -256,7 +255,7 @@ class SqliteDatabase(database.Database):
         async with self._scan_lock:
             return await asyncio.to_thread(_fetch_rows, self._connection_for_slow_queries, statement, values)
 
-    def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> asyncio.Future[T]:  # noqa: ARG002
+    def write[T](self, work: database.TransactionWork[T], contended: Hashable = None) -> asyncio.Future[T]:  # noqa: ARG002
         """Run ``work`` on the writer thread. Writes that are queued at the same time share one transaction."""
         thread = self.writer_thread
         return thread.submit(lambda connection: _run_synchronously(work(_Transaction(connection, thread))))
@@ -273,7 +272,7 @@ class SqliteDatabase(database.Database):
                 opened.pop(name).close()
 
     @cached_property
-    def writer_thread(self) -> "WriterThread":
+    def writer_thread(self) -> WriterThread:
         """The thread that writes."""
         return WriterThread(self._path)
 
@@ -296,7 +295,7 @@ def _fetch_rows(connection: Connection, statement: str, values: Sequence[databas
 class _Transaction(database.Transaction):
     """A transaction of the writer thread. Its methods never suspend."""
 
-    def __init__(self, connection: Connection, thread: "WriterThread") -> None:
+    def __init__(self, connection: Connection, thread: WriterThread) -> None:
         self._connection = connection
         self._thread = thread
 
@@ -326,7 +325,7 @@ class _Transaction(database.Transaction):
         return self._thread.has_waiting_writers()
 
 
-def _run_synchronously(work: Coroutine[Any, Any, T]) -> T:
+def _run_synchronously[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that awaits nothing but its transaction, and so never suspends."""
     try:
         work.send(None)
@@ -355,7 +354,7 @@ class WriterThread:
         self._thread = Thread(target=self._run, name="writer", daemon=True)
         self._thread.start()
 
-    def submit(self, work: Job[T]) -> asyncio.Future[T]:
+    def submit[T](self, work: Job[T]) -> asyncio.Future[T]:
         """Run work in a transaction; return its result once it is durable.
 
         If the work raises an exception, or the database fails (RepositoryUnavailable), the work is rolled back and the
@@ -385,7 +384,7 @@ class WriterThread:
         if self._queue is not None:
             self._queue.close()
 
-    def _take_queued_jobs(self) -> Iterator["_SubmittedJob"]:
+    def _take_queued_jobs(self) -> Iterator[_SubmittedJob]:
         for _ in range(min(self._jobs.qsize(), MAX_WRITES_PER_TRANSACTION - 1)):
             following = self._jobs.get()
             if following is None:
@@ -393,7 +392,7 @@ class WriterThread:
                 return
             yield following
 
-    def _run_transaction(self, group: list["_SubmittedJob"]) -> None:
+    def _run_transaction(self, group: list[_SubmittedJob]) -> None:
         try:
             connection = self._connection = self._connection or _connect_for_writer_thread(self._path)
             queue = self._queue = self._queue or WriteQueue(self._path)

@@ -322,7 +322,7 @@ async def recover_changes(
                     await database.write(partial(_replay_and_record, rebased.content))
                     continue
                 await database.write(partial(_recover_change, rebased, keys - complete, complete))
-            except (ConflictError, DuplicateError, FormatError):
+            except ConflictError, DuplicateError, FormatError:
                 if waiting:  # it may build on a change that waits
                     waiting |= keys
                 continue

@@ -3,12 +3,11 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from functools import partial
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 from keystead.errors import RepositoryUnavailable
 from keystead.persistence.database import Transaction, TransactionWork
 
-T = TypeVar("T")
 _QueuedWrite: TypeAlias = tuple[TransactionWork[Any], asyncio.Future[Any]]
 
 MAX_WRITES_PER_TRANSACTION: Final = 64
@@ -23,7 +22,7 @@ class WriteGrouper:
         self._waiting: dict[Hashable, list[_QueuedWrite]] = {}
         self._running: set[asyncio.Task[None]] = set()
 
-    async def write(self, work: TransactionWork[T], row: Hashable) -> T:
+    async def write[T](self, work: TransactionWork[T], row: Hashable) -> T:
         """Run ``work``, which changes ``row``, and return its result once it is durable, or raise its error."""
         result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         if row in self._waiting:

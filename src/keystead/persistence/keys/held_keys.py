@@ -70,16 +70,16 @@ class ClockRecord(msgspec.Struct, frozen=True):
         """The terms that lengthen the holds of keys."""
         return HoldTerms(self.lost_until, self.uptime)
 
-    def observe(self, now: int) -> "ClockRecord":
+    def observe(self, now: int) -> ClockRecord:
         """Return the record after another reading of the clock."""
         return replace(self, history=self.history.observe(now), uptime=self.uptime.observe(now))
 
-    def is_worth_saving(self, saved: "ClockRecord") -> bool:
+    def is_worth_saving(self, saved: ClockRecord) -> bool:
         """Return whether this record differs enough from the stored one to justify a write."""
         has_news = self.epoch != saved.epoch or self.awaits_backup != saved.awaits_backup
         return has_news or self.history.is_worth_saving(saved.history) or self.uptime.is_worth_saving(saved.uptime)
 
-    def observe_epoch(self, epoch: int) -> "ClockRecord":
+    def observe_epoch(self, epoch: int) -> ClockRecord:
         """Take a new epoch for the time of a loss. Version 0.8 records its restores and accepted losses only so."""
         if epoch == self.epoch:
             return self
@@ -91,7 +91,7 @@ async def read_clock_record(queries: Queries | Transaction) -> ClockRecord | Non
     rows = await queries.fetch(_SELECT_ROW)
     try:
         return msgspec.json.decode(rows[0][0], type=ClockRecord) if rows else None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return ClockRecord(ClockHistory(0))
 
 

@@ -6,7 +6,7 @@ if it has not changed since it was read, and adds the change to the journal.
 
 from collections.abc import Sequence
 from functools import cache, partial
-from typing import Final, TypeVar
+from typing import Final
 
 from keystead.core.failpoints import DurableWriteKind, mark_durable_write
 from keystead.core.journal import CHANGE_CODEC, KeyRemovedEvent
@@ -29,8 +29,6 @@ from keystead.persistence.history.journal_pending import (
 )
 from keystead.persistence.value_lists import build_placeholders, flatten_rows, round_up_row_count
 from keystead.primitives.digest import sha256
-
-T = TypeVar("T")
 
 IS_DOMAIN_KEY_WRITABLE_SQL: Final = "SELECT writable FROM domain_keys WHERE id = ?"
 INSERT_KEY_SQL: Final = """
@@ -143,7 +141,7 @@ class SqlKeyWriter(KeyWriter):
         await remove_key(key_id, head_hash, transaction)
         await self._recorder.record(CHANGE_CODEC.encode(KeyRemovedEvent(key_id, head_hash)), transaction)
 
-    async def _write(self, work: TransactionWork[T], new_key_owner: KeyOwner | None = None) -> T:
+    async def _write[T](self, work: TransactionWork[T], new_key_owner: KeyOwner | None = None) -> T:
         """Run a write transaction. ``new_key_owner`` is the account and region of the key that it creates, if any.
 
         Writes with the same owner are grouped, because they all update the row that counts the owner's keys.

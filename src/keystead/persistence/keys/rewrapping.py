@@ -13,7 +13,7 @@ from keystead.core.keys.record import KeyChange
 from keystead.core.protocols.module_session.rewrapping import WrappedKeyRecord
 from keystead.errors import ConflictError
 from keystead.identifiers import DomainKeyId, KeyId
-from keystead.persistence.database import Database, Rows, T, Transaction, TransactionWork, Value
+from keystead.persistence.database import Database, Rows, Transaction, TransactionWork, Value
 from keystead.persistence.history.journal_pending import ChangeRecorder
 from keystead.persistence.keys.key_writer import require_writable_domain_key
 from keystead.persistence.value_lists import build_placeholders
@@ -201,7 +201,7 @@ class SqlRewrapWriter(repository.RewrappedKeyWriter):
         """Store rewrapped records in one transaction, skipping keys that have changed since they were listed."""
         return await self._write(partial(_save_rewrapped_keys, rotation, moved, now, self._recorder))
 
-    async def _write(self, work: TransactionWork[T]) -> T:
+    async def _write[T](self, work: TransactionWork[T]) -> T:
         with mark_durable_write(DurableWriteKind.RESEALING):
             return await self._database.write(work)
 

@@ -8,12 +8,10 @@ paused, and resumes after another process has taken over, therefore cannot chang
 import asyncio
 from collections.abc import Awaitable, Hashable, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from keystead.errors import LeaseLost, RepositoryError
 from keystead.persistence import database
-
-T = TypeVar("T")
 
 RENEWAL_INTERVAL_SECONDS: Final = 1.0
 """Also the interval at which other processes poll the lease."""
@@ -99,7 +97,7 @@ class LeaseGuardedDatabase(database.Database):
         """Return the rows of a potentially slow query on the underlying database."""
         return await self._shared.scan(statement, values)
 
-    def write(self, work: database.TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
+    def write[T](self, work: database.TransactionWork[T], contended: Hashable = None) -> Awaitable[T]:
         """Run ``work`` in a transaction; roll back and raise LeaseLost if another process has taken over the lease."""
         return self._shared.write(partial(self._write, work), contended)
 
@@ -111,7 +109,7 @@ class LeaseGuardedDatabase(database.Database):
         """Close the database, as ``Database.close`` does."""
         await self._shared.close()
 
-    async def _write(self, work: database.TransactionWork[T], transaction: database.Transaction) -> T:
+    async def _write[T](self, work: database.TransactionWork[T], transaction: database.Transaction) -> T:
         rows = await transaction.fetch_and_lock_rows(SELECT_LEASE_EPOCH, (self._name,))
         if not rows or rows[0][0] != self._epoch:
             raise LeaseLost("another process has taken over")

@@ -4,7 +4,7 @@ import os
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -13,8 +13,6 @@ from keystead.core.backup.drills import NO_MEMBER, DrillLog
 from keystead.core.backup.last_backups import BackupSecrets
 from keystead.persistence.database import Database, Queries, Transaction
 from keystead.persistence.keys.held_keys import read_clock_record
-
-T = TypeVar("T")
 
 _LOG_ROW: Final = "drills"
 _REPLACED_KEYS_ROW: Final = "replaced-recovery-keys"
@@ -107,7 +105,7 @@ async def _read_whole_log(database: Queries | Transaction) -> DrillLog:
     return next(iter(await _read_rows(database, _LOG_ROW, DrillLog)), DrillLog())
 
 
-async def _read_rows(database: Queries | Transaction, pattern: str, kind: type[T]) -> list[T]:
+async def _read_rows[T](database: Queries | Transaction, pattern: str, kind: type[T]) -> list[T]:
     values = []
     for (content,) in await database.fetch(_SELECT_ROWS, (pattern,)):
         with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):

@@ -214,7 +214,7 @@ class AuditFileCleanup:
         while status.due and self._copies and min(copy.last_archived_part for copy in self._copies) >= status.first:
             try:
                 await self._remove(status.module, status.first)
-            except (TrailBroken, NotArchived):
+            except TrailBroken, NotArchived:
                 self.blocked_part = status.first
                 raise
             status = await self._source.fetch_status()

@@ -68,7 +68,7 @@ class Archive(ABC):
         suffix, other = self._suffixes
         try:
             content = self._read_file(trail, name + suffix, size)
-        except (FileNotFoundError, PeerUnavailable):
+        except FileNotFoundError, PeerUnavailable:
             content = self._read_file(trail, name + other, size)
             suffix, other = self._suffixes = other, suffix
         return decompress(content, size) if suffix else content

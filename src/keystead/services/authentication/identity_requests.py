@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from http import HTTPStatus
 from types import MappingProxyType
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -83,8 +83,6 @@ from keystead.services.authentication.authenticator import (
 )
 from keystead.services.authentication.credentials import CredentialStore
 from keystead.services.authentication.token_rejections import TokenRejectionRecorder
-
-T = TypeVar("T")
 
 _IAM_SIGNING_REGION: Final = Region("us-east-1")
 """The region for which clients sign IAM requests, wherever they are."""
@@ -190,7 +188,7 @@ class IdentityRequestHandler:
         except NotWrittenDown as error:
             self._report(text_id, type(error).__name__)
             name, message, reason = "ServiceUnavailable", UNWRITABLE_TRAIL_MESSAGE, FailureCode.TRAIL_UNWRITABLE
-        except (ConflictError, RepositoryError):  # another host won the race, or the database is unavailable
+        except ConflictError, RepositoryError:  # another host won the race, or the database is unavailable
             name, message = "ServiceUnavailable", "The identity store cannot be changed at the moment. Try again."
         except Exception as error:  # noqa: BLE001 - the client always gets a response, which reveals no details
             self._report(text_id, type(error).__name__)
@@ -323,7 +321,7 @@ class IdentityRequestHandler:
         concerned = {name[:_MAX_AUDITED_ARN_CHARACTERS]: details for name, details in event.concerned.items()}
         await self._trail.record(replace(event, concerned=concerned))
 
-    async def _run_on_worker(self, search: Callable[[], T]) -> T:
+    async def _run_on_worker[T](self, search: Callable[[], T]) -> T:
         """Run an IAM operation on a worker thread.
 
         The operation may scan the whole identity store, which would delay KMS requests if it ran on the event loop.

@@ -170,7 +170,7 @@ class ClientConnection(ChannelHandler):
     async def _send_identity_store(self, request: authentication.IdentityStoreUpdateRequest, channel: Channel) -> None:
         try:
             response = await asyncio.to_thread(self._handover.respond_with_store, request, self._nonce)
-        except (Refusal, OSError):
+        except Refusal, OSError:
             channel.close()
         else:
             channel.send(authentication.encode(response))
@@ -179,7 +179,7 @@ class ClientConnection(ChannelHandler):
         credentials = self._authenticator.credentials
         try:
             await credentials.load_newest()
-        except (Refusal, OSError):
+        except Refusal, OSError:
             channel.close()
         else:
             certificates = credentials.list_certificates(self._clock.now())

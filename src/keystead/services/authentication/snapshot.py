@@ -82,9 +82,7 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
 class CredentialSnapshot:
     """Looks up access keys and sessions in constant time, on any thread."""
 
-    def __init__(
-        self, sealed: bytes | None, stored: IdentityStore, previous: "CredentialSnapshot | None" = None
-    ) -> None:
+    def __init__(self, sealed: bytes | None, stored: IdentityStore, previous: CredentialSnapshot | None = None) -> None:
         """``stored`` is the decoded content of the encrypted file ``sealed``, which is None before the first change.
 
         The lookup tables of the ``previous`` snapshot are reused for the entries that have not changed.
@@ -165,7 +163,7 @@ class CredentialSnapshot:
     def _decrypt_session(self, token: bytes) -> tuple[StsSession, Identity] | None:
         try:
             session, key = open_session_token(token, self.stored.session_keys)
-        except (FormatError, SealError):
+        except FormatError, SealError:
             return None
         identity = self.index.identities.get(session.arn)
         if (

@@ -166,7 +166,7 @@ class StorageAuthorizer:
             )
         except ServiceError as error:
             verdict = RequestFailure(error.code, error.message)
-        except (SealError, FormatError):
+        except SealError, FormatError:
             verdict = RequestFailure("InternalError", "The record of the bucket is damaged.")
         except Exception as error:  # noqa: BLE001 - one request must not fail the others in its batch
             self._report(type(error).__name__)

@@ -5,7 +5,7 @@ the thread that authenticates requests.
 """
 
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -26,7 +26,6 @@ _FORMAT_NAME: Final = "an identity store"
 _MSGPACK_NIL: Final = b"\xc0"
 _ARN_PART_COUNT: Final = 6
 _IDENTITY_KINDS: Final = frozenset({"root", "user", "role"})
-EntryType = TypeVar("EntryType", Identity, ManagedPolicy)
 
 
 class _RawStore(IdentityStore, frozen=True, array_like=True):
@@ -91,7 +90,7 @@ def _decode_fields(content: bytes) -> dict[str, Any]:
     return fields
 
 
-class _EntryCodec(Generic[EntryType]):
+class _EntryCodec[EntryType: (Identity, ManagedPolicy)]:
     def __init__(
         self, kind: type[EntryType], encode: Callable[[EntryType], bytes], is_valid: Callable[[EntryType], bool]
     ) -> None:

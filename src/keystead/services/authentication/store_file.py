@@ -24,7 +24,7 @@ def open_store(sealed: bytes, key: Secret, codec: StoreCodec) -> IdentityStore:
         return codec.decode(content)
     try:
         identities = msgspec.msgpack.decode(content, type=Identities)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise FormatError("the decrypted data is not an identity store") from None
     if not all(map(is_valid_identity, identities)):
         raise FormatError("the identity store has a malformed entry")

@@ -58,7 +58,7 @@ class DiskSpaceMonitor:
     async def _read_space(self, module: ModuleControlConnection) -> None:
         try:
             response = await module.send_admin_request(ReadDiskSpace())
-        except (PeerUnavailable, Refusal):
+        except PeerUnavailable, Refusal:
             return
         if isinstance(response, DiskSpace):
             self._notify_if_low(response)

@@ -178,7 +178,7 @@ class DataFormatUpgrader:
             return
         try:
             response = await module.send_admin_request(UseFormatLevel(level))
-        except (PeerUnavailable, Refusal):
+        except PeerUnavailable, Refusal:
             return
         if isinstance(response, SupportedFormatLevelsResponse):
             self._supported_levels[greeting.module] = _SupportedLevels(

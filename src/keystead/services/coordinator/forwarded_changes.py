@@ -82,7 +82,7 @@ class ForwardedChangeWriter:
                 self._last_written[greeting.incarnation] = response.last
         except SignatureError:
             self._report("key_use_not_signed", module=greeting.module.hex())
-        except (PeerUnavailable, Refusal, FormatError):
+        except PeerUnavailable, Refusal, FormatError:
             return  # retried at the next poll
         except RepositoryUnavailable as error:
             self._report("key_use_not_written", reason=str(error))

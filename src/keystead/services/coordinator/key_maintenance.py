@@ -249,7 +249,7 @@ class KeySweeper:
             return False
         try:
             response = await key.witness.send_admin_request(messages.FindWaitingPeriod(key.head, due))
-        except (PeerUnavailable, Refusal):
+        except PeerUnavailable, Refusal:
             return True
         return history.has_gap_between(messages.expect_response(messages.WaitingPeriodResponse, response).start, due)
 

@@ -110,7 +110,7 @@ class TamperAlarmMonitor:
     async def _read_alarm(self, module: ModuleControlConnection) -> None:
         try:
             response = await module.send_admin_request(ReadAlarm())
-        except (PeerUnavailable, Refusal):
+        except PeerUnavailable, Refusal:
             return
         if isinstance(response, TamperAlarmResponse):
             if response.tampered_record_count and response.module not in self._previous:
@@ -140,7 +140,7 @@ class TamperAlarmMonitor:
 def log_and_post_to_webhooks(
     notice: OverdueDomainChangeNotice | TamperedKeyNotice | LowDiskSpaceNotice,
     report: EventLogger,
-    webhooks: "Iterable[Webhook]",
+    webhooks: Iterable[Webhook],
 ) -> None:
     """Log a notice, and post it to the webhooks as JSON."""
     fields = msgspec.to_builtins(notice)
@@ -194,7 +194,7 @@ class DomainMonitor:
 
     def __init__(
         self,
-        webhooks: "Sequence[Webhook]",
+        webhooks: Sequence[Webhook],
         delay_threshold_ms: int,
         status: Callable[[], DomainStatus],
         modules: Iterable[ModuleControlConnection],
@@ -247,7 +247,7 @@ async def read_backup_metrics(database: Database, ledger: DomainTokenChain) -> l
     ]
 
 
-def create_webhooks(urls: Sequence[str], randomness: Randomness, report: EventLogger) -> "list[Webhook]":
+def create_webhooks(urls: Sequence[str], randomness: Randomness, report: EventLogger) -> list[Webhook]:
     """Return the webhooks at these URLs; raises OperatorError unless they use HTTPS or are on this host."""
     if not urls:
         return []

@@ -174,7 +174,7 @@ class OperatorConnection(ChannelHandler):
         """Queue a request."""
         try:
             self._queue.put_nowait(coordination.REQUEST_CODEC.decode(message))
-        except (Refusal, asyncio.QueueFull):
+        except Refusal, asyncio.QueueFull:
             if self._channel is not None:
                 self._channel.close()
 

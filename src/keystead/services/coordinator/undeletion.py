@@ -120,7 +120,7 @@ class KeyUndeleter:
         for module in self._modules:
             try:
                 return module, await module.send_admin_request(request)
-            except (errors.DeletionIsFinal, errors.PromiseBroken, errors.RecordError, errors.StateMismatch):
+            except errors.DeletionIsFinal, errors.PromiseBroken, errors.RecordError, errors.StateMismatch:
                 raise
             except (errors.PeerUnavailable, errors.Refusal) as error:
                 failure = error
@@ -132,7 +132,7 @@ async def _fetch_hash_of_latest_token(module: ModuleControlConnection) -> bytes:
     try:
         response = await module.send_admin_request(messages.ReadPromised())
         return hash_token(messages.expect_response(messages.DomainTokenResponse, response).token)
-    except (errors.PeerUnavailable, errors.Refusal):
+    except errors.PeerUnavailable, errors.Refusal:
         return b""
 
 

@@ -2,14 +2,12 @@
 
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from keystead.core.database_takeover import ClusterState, TakeoverVote
 from keystead.services.database.etcd import Etcd, EtcdKeyValue
-
-T = TypeVar("T")
 
 _LEADER_ETCD_KEY: Final = "/service/keystead/leader"
 _SYNC_STATE_ETCD_KEY: Final = "/service/keystead/sync"
@@ -77,7 +75,7 @@ class EtcdSnapshot:
             votes={host: vote for host, vote in votes.items() if vote is not None},
         )
 
-    def decode(self, key: str, kind: type[T]) -> T | None:
+    def decode[T](self, key: str, kind: type[T]) -> T | None:
         """Return the JSON value of a key."""
         with suppress(KeyError, msgspec.DecodeError):
             return msgspec.json.decode(self._entries[key].value, type=kind)

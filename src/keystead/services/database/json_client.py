@@ -6,14 +6,12 @@ import ssl
 from contextlib import ExitStack, suppress
 from http import HTTPStatus
 from http.client import HTTPConnection
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
 from keystead.errors import PeerUnavailable
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
-
-T = TypeVar("T")
 
 LOOPBACK: Final = "127.0.0.1"
 _SOCKET_TIMEOUT_SECONDS: Final = 3.0
@@ -34,7 +32,7 @@ class JsonClient:
         self._http = HttpClient(_SOCKET_TIMEOUT_SECONDS, _MAX_RESPONSE_BYTES, tls)
         self._idle_connections: list[HTTPConnection] = []
 
-    async def request_json(self, method: str, path: str, kind: type[T], body: object = None) -> T:
+    async def request_json[T](self, method: str, path: str, kind: type[T], body: object = None) -> T:
         """Return the response, decoded as ``kind``; raises PeerUnavailable."""
         try:
             return msgspec.json.decode(await self.send(method, path, body), type=kind, strict=False)

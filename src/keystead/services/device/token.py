@@ -7,7 +7,7 @@ from one thread.
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final, Protocol, TypeAlias, TypeVar
+from typing import Any, Final, Protocol, TypeAlias
 
 import pkcs11
 from pkcs11 import MGF, Attribute, KeyType, Mechanism, MechanismFlag, ObjectClass, Session, exceptions
@@ -19,7 +19,6 @@ from keystead.primitives.passphrases import compute_visible_form
 from keystead.services.device.pin import PinFile
 from keystead.transport.pkcs11_errors import TRANSIENT_ERRORS, is_session_lost
 
-T = TypeVar("T")
 Template: TypeAlias = Mapping[Attribute, Any]
 ROOT_SECRET_BITS: Final = 512
 """Some devices accept no shorter key for HMAC-SHA-512."""
@@ -240,7 +239,7 @@ class Pkcs11Token:
     def _make_search_template(self, generation: int) -> dict[Attribute, object]:
         return {Attribute.CLASS: ObjectClass.SECRET_KEY, Attribute.LABEL: self._make_label(generation)}
 
-    def _run(self, work: Callable[[Session], T]) -> T:
+    def _run[T](self, work: Callable[[Session], T]) -> T:
         """Run ``work`` in the PKCS #11 session, retrying while the HSM is busy.
 
         Raises:
@@ -256,7 +255,7 @@ class Pkcs11Token:
         self.problem = ""
         return result
 
-    def _run_with_retries(self, work: Callable[[Session], T]) -> T:
+    def _run_with_retries[T](self, work: Callable[[Session], T]) -> T:
         reason = ""
         for delay in (*BUSY_RETRY_DELAYS_SECONDS, 0.0):
             try:

@@ -56,7 +56,7 @@ class IssuerClient:
         url = issuer.removesuffix("/") + _DISCOVERY_PATH
         try:
             discovery = msgspec.json.decode(self._get(url, "application/json", issuer), type=_DiscoveryDocument)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise PeerUnavailable(f"{url} is not an OpenID Connect discovery document: check --url") from None
         if discovery.issuer != issuer:  # section 4.3
             raise PeerUnavailable(f"{issuer} calls itself {discovery.issuer}: register exactly that URL with --url")

@@ -100,6 +100,6 @@ class HealthCheck:
     async def _can_read_from_database(self, reader: KeyReader) -> bool:
         try:
             await reader.get_record(_KEY_ID_FOR_DATABASE_PROBE)
-        except (RepositoryError, RecordError):
+        except RepositoryError, RecordError:
             return False
         return True

@@ -14,7 +14,7 @@ regions could end up with different material under the same version number.
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import msgspec
 
@@ -24,8 +24,6 @@ from keystead.core.keys.repository import KeyWriter, SealedMetadataReader
 from keystead.core.protocols.module_session import messages
 from keystead.errors import FormatError, KeysteadError, PeerUnavailable
 from keystead.identifiers import MULTI_REGION_PREFIX, KeyId, Region
-
-T = TypeVar("T")
 
 POLL_INTERVAL_SECONDS: Final = 60.0
 """How often to look for keys with pending replication."""
@@ -179,7 +177,7 @@ class Replicator:
             for recipient, message in written.replication_messages.items()
         ]
 
-    async def _await_and_log_failure(self, step: Awaitable[T]) -> T | None:
+    async def _await_and_log_failure[T](self, step: Awaitable[T]) -> T | None:
         try:
             return await step
         except KeysteadError as error:

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import pkcs11
 from pkcs11 import Attribute, KeyType, Mechanism, MechanismFlag, ObjectClass, Session, exceptions
@@ -24,8 +24,6 @@ from keystead.core.tokens.ciphertext_blob import (
 from keystead.errors import FormatError, ServiceError
 from keystead.services.key_stores.ports import KeyStoreBackend
 from keystead.transport.pkcs11_errors import SESSION_LOST_ERRORS, TRANSIENT_ERRORS, is_session_lost
-
-T = TypeVar("T")
 
 _LOGIN_FAILURES: Final = {
     exceptions.PinExpired: KeyStoreFailure.WRONG_PASSWORD,
@@ -204,7 +202,7 @@ class HsmBackend(KeyStoreBackend):
         except exceptions.PKCS11Error:
             raise _make_invalid_ciphertext_error() from None
 
-    async def _run_in_session(self, store: KeyStore, work: Callable[[Session], T]) -> T:
+    async def _run_in_session[T](self, store: KeyStore, work: Callable[[Session], T]) -> T:
         """Run ``work`` in the key store's PKCS #11 session; raises KeyStoreError.
 
         If the session has been lost, this opens a new one and retries once.
@@ -250,7 +248,7 @@ class HsmBackend(KeyStoreBackend):
         with suppress(exceptions.PKCS11Error):
             pkcs11.lib(library).finalize()
 
-    async def _run_with_timeout(self, store: KeyStore, work: Callable[[ClusterConfig], T]) -> T:
+    async def _run_with_timeout[T](self, store: KeyStore, work: Callable[[ClusterConfig], T]) -> T:
         """Run ``work`` in the PKCS #11 library's thread; raises KeyStoreError after a PKCS #11 error or a timeout."""
         cluster = self._clusters.get(store.cluster)
         if cluster is None:

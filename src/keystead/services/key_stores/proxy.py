@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from types import MappingProxyType
-from typing import Final, TypeVar
+from typing import Final
 
 from keystead.core.key_stores.store import KeyStore, KeyStoreError, KeyStoreFailure
 from keystead.core.ports import Clock
@@ -25,8 +25,6 @@ from keystead.core.tokens.ciphertext_blob import CiphertextFromKeyStore
 from keystead.errors import FormatError, ServiceError
 from keystead.services.key_stores.ports import KeyStoreBackend
 from keystead.transport.http.client import HttpClient
-
-T = TypeVar("T")
 
 MAX_CONCURRENT_REQUESTS_PER_HOST: Final = 32
 """Further requests wait in a queue per host, and that time counts toward their timeout."""
@@ -148,7 +146,7 @@ class XksBackend(KeyStoreBackend):
         """Always raise KeyStoreError, because the XKS proxy API cannot generate random bytes."""
         raise KeyStoreError(KeyStoreFailure.UNSUPPORTED)
 
-    async def _call(
+    async def _call[T](
         self, store: KeyStore, region: str, action: str, payload: xks_proxy.XksRequest, expected: type[T]
     ) -> T:
         proxy_request = xks_proxy.build_proxy_request(store, region, action, payload, self._clock.now())
@@ -165,7 +163,7 @@ class XksBackend(KeyStoreBackend):
             raise KeyStoreError(KeyStoreFailure.NO_TLS) from None
         except OSError:
             raise KeyStoreError(KeyStoreFailure.UNREACHABLE) from None
-        except (http.client.HTTPException, ValueError):  # ValueError comes from a negative chunk length
+        except http.client.HTTPException, ValueError:  # ValueError comes from a negative chunk length
             raise KeyStoreError(KeyStoreFailure.UNREADABLE) from None
         return xks_proxy.parse_response(status, body, expected)
 
@@ -186,7 +184,7 @@ class XksBackend(KeyStoreBackend):
             except TimeoutError:
                 self._close_idle_connections(endpoint)
                 raise
-            except (ConnectionError, ssl.SSLError):
+            except ConnectionError, ssl.SSLError:
                 pass
         return self._exchange(
             endpoint, ProxyConnection(proxy_request.host, address, self._tls, self._timeout), proxy_request

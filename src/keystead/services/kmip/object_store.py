@@ -6,7 +6,7 @@ no error that tells a client to retry, so a call waits for its quota and for una
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -30,8 +30,6 @@ from keystead.key_requests.execution import RequestExecutor
 from keystead.primitives.digest import sha256
 from keystead.services.kmip.object_limit import ObjectLimit
 from keystead.transport.clients.authentication_client import AuthenticationClient
-
-ResponseT = TypeVar("ResponseT", bound=Shape)
 
 MAX_WAIT_PER_REQUEST_SECONDS: Final = 10.0
 """How long a call may wait for its quota and for retries. Its authentication stays valid for much longer."""
@@ -216,7 +214,7 @@ class KmipObjectStore:
             kmip.KmipObjectList,
         )
 
-    async def _execute_with_retries(
+    async def _execute_with_retries[ResponseT: Shape](
         self, caller: KmipCaller, action: str, build_request: Callable[[str], Shape], response: type[ResponseT]
     ) -> ResponseT:
         """Execute a request on behalf of a client, and retry it after a transient error if that is safe.

@@ -4,7 +4,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -22,7 +22,6 @@ from keystead.primitives.kmip_keys import generate_rsa_key_pair
 from keystead.services.kmip.locate_cursors import LocateCursors
 from keystead.services.kmip.object_store import KmipCaller, KmipObjectStore
 
-ResultT = TypeVar("ResultT")
 Fields: TypeAlias = Sequence[Item]
 
 _MAX_UPDATE_ATTEMPTS: Final = 20
@@ -100,7 +99,9 @@ class KmipOperations:
         halves = creation.parse_create_key_pair_request(payload, self._clock.now() // 1000)
         async with self._rsa_turns[context.caller.fingerprint], self._rsa_generation:
             values = await asyncio.to_thread(generate_rsa_key_pair, halves[0].block.length or 0)
-        private, public = await self._store.create(context.caller, list(map(_build_new_object, halves, values)))
+        private, public = await self._store.create(
+            context.caller, list(map(_build_new_object, halves, values, strict=False))
+        )
         context.placeholder = private.key_id
         return (
             ttlv.build_text_item(Tag.PRIVATE_KEY_UNIQUE_IDENTIFIER, private.key_id),
@@ -283,7 +284,7 @@ class KmipOperations:
             raise FormatError("a module returned a KMIP object without its value")
         return self._decode(stored), stored.value
 
-    async def _update(
+    async def _update[ResultT](
         self, caller: KmipCaller, identifier: str, change: Callable[[ManagedObject], tuple[ManagedObject, ResultT]]
     ) -> ResultT:
         """Apply a change to the newest version of an object, and retry after a concurrent update."""

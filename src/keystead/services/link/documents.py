@@ -116,7 +116,7 @@ class DomainVersionSynchronizer:
         except Refusal:
             return None
 
-    def add_connection(self, exchange: "DomainSyncConnection") -> None:
+    def add_connection(self, exchange: DomainSyncConnection) -> None:
         """Start announcing new domain versions on a connection to another host.
 
         If there are too many connections with that host, the oldest connection is closed.
@@ -129,12 +129,12 @@ class DomainVersionSynchronizer:
         exchange.send(self.newest)
         self._announce_hosts([exchange])
 
-    def remove_connection(self, exchange: "DomainSyncConnection") -> None:
+    def remove_connection(self, exchange: DomainSyncConnection) -> None:
         """Stop announcing new domain versions on a connection to another host."""
         if exchange in self._exchanges:
             self._exchanges.remove(exchange)
 
-    def compare_versions(self, exchange: "DomainSyncConnection", theirs: links.LatestDomainVersionNotice) -> None:
+    def compare_versions(self, exchange: DomainSyncConnection, theirs: links.LatestDomainVersionNotice) -> None:
         """Fetch the next version of the domain configuration if the other host is ahead of this one.
 
         Logs an error if the two hosts have different contents for the same version number.
@@ -145,7 +145,7 @@ class DomainVersionSynchronizer:
         elif self._get_domain_token_hash(theirs.version) not in {None, theirs.hash}:
             self._log_diverged_domain_history(exchange)
 
-    def send_domain_version(self, exchange: "DomainSyncConnection", request: links.DomainVersionRequest) -> None:
+    def send_domain_version(self, exchange: DomainSyncConnection, request: links.DomainVersionRequest) -> None:
         """Send another host the domain version that it requested, or the next checkpoint if that version is pruned.
 
         The response contains the domain token, and the security modules' signed promises to install it.
@@ -164,7 +164,7 @@ class DomainVersionSynchronizer:
                 )
                 return
 
-    def enqueue_domain_version(self, exchange: "DomainSyncConnection", received: links.DomainVersionResponse) -> None:
+    def enqueue_domain_version(self, exchange: DomainSyncConnection, received: links.DomainVersionResponse) -> None:
         """Queue a domain version that another host has sent, so that ``run`` verifies and stores it.
 
         It is discarded if the queue is full, or if it does not directly follow this host's newest version.
@@ -172,7 +172,7 @@ class DomainVersionSynchronizer:
         if received.version == self.newest.version + 1 and not self._received.full():
             self._received.put_nowait((exchange, received))
 
-    def _log_diverged_domain_history(self, exchange: "DomainSyncConnection") -> None:
+    def _log_diverged_domain_history(self, exchange: DomainSyncConnection) -> None:
         # Logging a value that the other host chooses, such as its version, would let it flood the log.
         self._log.log_throttled("error", "domain_forked", host=exchange.host, newest=self.newest.version)
 
@@ -181,7 +181,7 @@ class DomainVersionSynchronizer:
             exchange.send(self.newest)
         self._announce_hosts(self._exchanges)
 
-    def _announce_hosts(self, exchanges: Iterable["DomainSyncConnection"]) -> None:
+    def _announce_hosts(self, exchanges: Iterable[DomainSyncConnection]) -> None:
         """Send the known host addresses to each host that does not have the current list yet."""
         announcement = self.hosts.list_addresses_for_peers()
         for exchange in exchanges:
@@ -190,7 +190,7 @@ class DomainVersionSynchronizer:
                 exchange.send(announcement)
 
     async def _store_fetched_domain_version(
-        self, exchange: "DomainSyncConnection", received: links.DomainVersionResponse
+        self, exchange: DomainSyncConnection, received: links.DomainVersionResponse
     ) -> None:
         """Verify a domain version that another host has sent, write it to disk, and request the following version."""
         await self.refresh()  # first, so that no valid local document is overwritten

@@ -31,7 +31,7 @@ def enable_dead_peer_detection(connection: socket.socket) -> None:
 class TunnelEndpoint(asyncio.Protocol):
     """One end of a connection that is forwarded between hosts. Data that arrives before ``pair_with`` is buffered."""
 
-    def __init__(self, on_connected: Callable[["TunnelEndpoint"], None] | None = None) -> None:
+    def __init__(self, on_connected: Callable[[TunnelEndpoint], None] | None = None) -> None:
         """``on_connected`` is called when the connection is open."""
         self.on_closed: Callable[[TunnelEndpoint], None] | None = None
         """Called when the connection has closed."""
@@ -48,7 +48,7 @@ class TunnelEndpoint(asyncio.Protocol):
         """The open connection; None if it is not open, or is closing."""
         return None if self._transport is None or self._transport.is_closing() else self._transport
 
-    def pair_with(self, other: "TunnelEndpoint") -> None:
+    def pair_with(self, other: TunnelEndpoint) -> None:
         """Start forwarding between both ends. When either closes, the other closes too."""
         self.other, other.other = other, self
         for end, opposite in ((self, other), (other, self)):

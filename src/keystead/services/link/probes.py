@@ -83,6 +83,6 @@ class ProbeApplication:
                     return health.build_response(has_met, is_healthy=has_met is not None)
                 case _:
                     return _NOT_FOUND_RESPONSE
-        except (PeerUnavailable, Refusal, OSError):
+        except PeerUnavailable, Refusal, OSError:
             is_healthy = False
         return health.build_response(is_healthy, is_healthy=is_healthy)

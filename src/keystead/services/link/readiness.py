@@ -41,7 +41,7 @@ class ReadinessTracker:
 class FrontEndReadinessHandler(ChannelHandler):
     """The connection of a front end that can serve requests."""
 
-    def __init__(self, ready: "set[FrontEndReadinessHandler]") -> None:
+    def __init__(self, ready: set[FrontEndReadinessHandler]) -> None:
         self._ready = ready
         self.certificate_expires: float | None = None
         """When the front end's TLS certificate expires, in Unix seconds, as it last reported."""

@@ -59,7 +59,7 @@ class LinkServer:
         for task in self._connecting:
             task.cancel()
 
-    def authenticate_remote_host(self, end: "IncomingConnectionProtocol") -> str | None:
+    def authenticate_remote_host(self, end: IncomingConnectionProtocol) -> str | None:
         """Return the name of the other host; close the connection and return None if it is not trusted."""
         try:
             return self._trust.authenticate_connection(end)
@@ -68,7 +68,7 @@ class LinkServer:
             end.abort()
             return None
 
-    def serve(self, end: "IncomingConnectionProtocol", host: str, encoded: bytes) -> None:
+    def serve(self, end: IncomingConnectionProtocol, host: str, encoded: bytes) -> None:
         """Forward a connection to a local service or handle it in this process, depending on its first message.
 
         Closes the connection if the message is invalid or cannot be served.

@@ -11,6 +11,7 @@ from typing import Final
 from keystead.core.domain.state import DomainState, Operator, Permission
 from keystead.errors import NotPermitted, PeerUnavailable
 from keystead.primitives import operator_certificates
+from keystead.primitives.memory_files import create_memory_file
 from keystead.primitives.openssh import ED25519_KEY_TYPE, OperatorKey
 from keystead.services.link.forwarding import TunnelEndpoint
 
@@ -125,7 +126,7 @@ class PeerHostAuthenticator:
         if anchors:
             context.load_verify_locations(cadata=anchors)
         # OpenSSL reads keys only from files, so use an anonymous in-memory file.
-        with os.fdopen(os.memfd_create("certificate", os.MFD_CLOEXEC), "wb") as file:
+        with os.fdopen(create_memory_file("certificate"), "wb") as file:
             file.write(operator_certificates.create_certificate_with_key(self._key))
             file.flush()
             context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")

@@ -3,14 +3,11 @@
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cached_property
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from keystead.core.protocols import device
 from keystead.errors import DeviceUnavailable, PeerUnavailable
 from keystead.identifiers import ModuleId
-
-A = TypeVar("A", bound=device.Response)
-T = TypeVar("T")
 
 
 class DeviceService(Protocol):
@@ -42,7 +39,7 @@ class Hsm:
         """How often the connection to the device service has been lost. A disconnect invalidates all key handles."""
         return self._service.disconnect_count
 
-    def list_root_secrets(self) -> Mapping[int, "HsmKeyHandle"]:
+    def list_root_secrets(self) -> Mapping[int, HsmKeyHandle]:
         """Return ``{generation: handle}`` for the root secrets in the HSM, which encrypt the module's state file."""
         found = self.call(device.ListRootSecretsResponse, device.ListRootSecretsRequest())
         return {
@@ -55,7 +52,7 @@ class Hsm:
         self.run_with_reconnect(handle.ensure_open)
         handle.wipe()
 
-    def create_root_secret(self, generation: int) -> "HsmKeyHandle":
+    def create_root_secret(self, generation: int) -> HsmKeyHandle:
         """Create the root secret with this generation number in the device, durably, and return its handle."""
         self.call(device.SuccessResponse, device.CreateRootSecretRequest(generation))
         return HsmKeyHandle(self, device.OpenRootSecretRequest(generation))
@@ -69,21 +66,21 @@ class Hsm:
         """The modulus of the device's RSA wrapping key; empty if the device does not hold domain keys."""
         return self.call(device.ReadPublicKeyResponse, device.ReadPublicKeyRequest()).modulus
 
-    def unwrap(self, wrapped: bytes, name: str) -> "HsmKeyHandle":
+    def unwrap(self, wrapped: bytes, name: str) -> HsmKeyHandle:
         """Return a handle to a wrapped key, which the HSM unwraps on first use.
 
         That first use raises SealError if the key was wrapped for a different HSM.
         """
         return HsmKeyHandle(self, device.UnwrapKeyRequest(wrapped, name))
 
-    def generate_key(self, name: str) -> "HsmKeyHandle":
+    def generate_key(self, name: str) -> HsmKeyHandle:
         """Generate a key with the label ``name`` in the device."""
         created = self.call(device.GenerateKeyResponse, device.GenerateKeyRequest(name))
         key = self.unwrap(created.wrapped, name)
         key.open_handle = self.disconnect_count, created.key
         return key
 
-    def wrap(self, key: "HsmKeyHandle", member: ModuleId) -> bytes:
+    def wrap(self, key: HsmKeyHandle, member: ModuleId) -> bytes:
         """Wrap a key for the device of a domain member; raises NotExportable if the member has no device."""
         return self.run_with_reconnect(
             lambda: self.call_without_retry(device.WrapKeyResponse, device.WrapKeyRequest(key.ensure_open(), member))
@@ -93,11 +90,11 @@ class Hsm:
         """Send the installed domain token to the device service; raises a Refusal if the service rejects it."""
         self.call(device.SuccessResponse, device.SetDomainTokenRequest(token, promises))
 
-    def call(self, kind: type[A], request: device.Request) -> A:
+    def call[A: device.Response](self, kind: type[A], request: device.Request) -> A:
         """Send an idempotent request, retry it once after a disconnect, and return the response of type ``kind``."""
         return self.run_with_reconnect(lambda: self.call_without_retry(kind, request))
 
-    def run_with_reconnect(self, work: Callable[[], T]) -> T:
+    def run_with_reconnect[T](self, work: Callable[[], T]) -> T:
         """Call ``work``, and retry once if the connection ends: the device service may have restarted."""
         try:
             return work()
@@ -107,7 +104,7 @@ class Hsm:
             except PeerUnavailable as error:
                 raise DeviceUnavailable(str(error)) from None
 
-    def call_without_retry(self, kind: type[A], request: device.Request) -> A:
+    def call_without_retry[A: device.Response](self, kind: type[A], request: device.Request) -> A:
         """Send a request and return the response of type ``kind``; raises PeerUnavailable if the connection ends."""
         response = self._service.call(request)
         if isinstance(response, device.ErrorResponse):

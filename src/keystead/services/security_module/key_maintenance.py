@@ -187,7 +187,7 @@ def _rotate_if_due(module: SecurityModule, head: bytes, now: int) -> KeyTransact
         # Check for a rollback only if the key is due. The rollback guard tracks a limited number of keys, and a sweep
         # over all keys would evict those in use.
         module.executor.reject_outdated_key_record(key.metadata, now)
-    except (RotationNotDue, RecordError):
+    except RotationNotDue, RecordError:
         return None
     module.event_log.log(
         "key rotated", key=key.metadata.key_id, account=key.metadata.account, due=key.metadata.rotation_due
@@ -215,7 +215,7 @@ def attest_that_key_may_be_destroyed(module: SecurityModule, head: bytes, now: i
         key = module.vault.open_record(KeyRecord(head, {}, {}))
         statement = scheduled_deletion.confirm_deletion_is_due(domain, key, now, identity.id, identity.signing)
         module.executor.reject_outdated_key_record(key.metadata, now)
-    except (EndNotDue, RecordError):
+    except EndNotDue, RecordError:
         return _NO_ATTESTATION
     return statement
 

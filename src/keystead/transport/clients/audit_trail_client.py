@@ -1,16 +1,12 @@
 """Queries a module's audit trail through the socket that the module opens for that purpose."""
 
-from typing import TypeVar
-
 from keystead.core.audit import archiving
 from keystead.core.ports import Network
 from keystead.errors import FormatError
 from keystead.transport.exchange import send_one_request
 
-A = TypeVar("A")
 
-
-async def query_audit_trail(network: Network, address: str, request: archiving.Request, kind: type[A]) -> A:
+async def query_audit_trail[A](network: Network, address: str, request: archiving.Request, kind: type[A]) -> A:
     """Return the module's response, of type ``kind``; raises PeerUnavailable, or the module's Refusal."""
     message = archiving.REQUEST_CODEC.encode(request)
     response = archiving.RESPONSE_CODEC.decode(await send_one_request(network, address, message, "the module"))

@@ -204,7 +204,7 @@ class AuthenticationClient:
                     self._connecting[service_address] = self._tasks.create_task(self._keep_connected(service_address))
         self._choose_service()
 
-    def answer_challenge(self, service: "_ServiceConnection", channel: Channel, challenge: Challenge) -> None:
+    def answer_challenge(self, service: _ServiceConnection, channel: Channel, challenge: Challenge) -> None:
         """Sign an authentication service's challenge, and mark that service as ready for requests."""
         signature = self._key.sign_ed25519(DomainSeparationLabel.AUTHENTICATION_CHALLENGE, challenge.nonce)
         channel.send(encode(ChallengeResponse(self._operator, signature)))
@@ -212,7 +212,7 @@ class AuthenticationClient:
         self._choose_service()
         self._probe(service)
 
-    def handle_authentication_results(self, service: "_ServiceConnection", verdicts: AuthenticationResultBatch) -> None:
+    def handle_authentication_results(self, service: _ServiceConnection, verdicts: AuthenticationResultBatch) -> None:
         """Deliver an authentication service's results to the requests in its oldest unanswered batch.
 
         Raises FormatError if the results do not match that batch.
@@ -242,7 +242,7 @@ class AuthenticationClient:
         for pending, verdict in zip(sent, results, strict=True):
             pending.verdict.resolve(verdict)
 
-    def handle_disconnect(self, service: "_ServiceConnection") -> None:
+    def handle_disconnect(self, service: _ServiceConnection) -> None:
         """Requeue the unanswered requests of a lost connection.
 
         They are sent to another service, or to the same one after it reconnects.
@@ -270,7 +270,7 @@ class AuthenticationClient:
                 if not service.ended.is_set():
                     backoff.reset()
                 await service.ended.wait()
-            except (PeerUnavailable, TimeoutError):
+            except PeerUnavailable, TimeoutError:
                 pass
             finally:
                 service.close()
@@ -290,7 +290,7 @@ class AuthenticationClient:
             self._channel, self._in_flight = chosen.channel, chosen.in_flight
         self._flush_soon()
 
-    def _update_service_readiness(self, service: "_ServiceConnection", *, can_vouch: bool) -> bool:
+    def _update_service_readiness(self, service: _ServiceConnection, *, can_vouch: bool) -> bool:
         """Record whether an authentication service is ready, and choose the service for new requests again.
 
         A service is ready if it has a session with the security modules of every region. Returns True if the service is
@@ -353,7 +353,7 @@ class AuthenticationClient:
             len(self._in_flight) == 1 and len(self._waiting) >= MIN_REQUESTS_TO_SEND_IMMEDIATELY
         )
 
-    def _probe(self, service: "_ServiceConnection") -> None:
+    def _probe(self, service: _ServiceConnection) -> None:
         """Check an idle authentication service's health by sending it a batch with no requests.
 
         Does nothing if it is the only configured authentication service.
@@ -373,7 +373,7 @@ class AuthenticationClient:
         while self._waiting and self._waiting[0].deadline_tick <= self._ticks:
             _fail_request(self._waiting.popleft())
 
-    def _is_unresponsive(self, service: "_ServiceConnection") -> bool:
+    def _is_unresponsive(self, service: _ServiceConnection) -> bool:
         """Return whether an authentication service's response to its oldest batch of requests is overdue.
 
         If there is no other service to fail over to, the limit is the request timeout instead of the shorter failover

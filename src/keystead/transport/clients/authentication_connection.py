@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
@@ -11,8 +11,6 @@ from keystead.errors import FormatError, NotPermitted, PeerUnavailable
 from keystead.identifiers import OperatorId
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.signatures import verify_ed25519
-
-T = TypeVar("T")
 
 RESPONSE_TIMEOUT_SECONDS: Final = 5.0
 
@@ -47,7 +45,7 @@ class AuthenticationConnection(ChannelHandler):
         if self._channel is not None:
             self._channel.send(authentication.encode(message))
 
-    async def send_request(self, request: authentication.ToService, response_type: type[T]) -> T:
+    async def send_request[T](self, request: authentication.ToService, response_type: type[T]) -> T:
         """Return the response; raises PeerUnavailable, or FormatError if it is not of the expected type."""
         self.send(request)
         return await self._receive(response_type)
@@ -57,7 +55,7 @@ class AuthenticationConnection(ChannelHandler):
         if self._channel is not None:
             self._channel.close()
 
-    async def _receive(self, response_type: type[T]) -> T:
+    async def _receive[T](self, response_type: type[T]) -> T:
         message = await self._messages.get()
         if not message:
             raise PeerUnavailable("the authentication service closed the connection: is this host approved?")

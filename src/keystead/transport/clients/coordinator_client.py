@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable
 from contextlib import suppress
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols import coordination
@@ -15,8 +15,6 @@ MAX_SILENCE_SECONDS: Final = 60.0
 """Such a request fails if the coordinator does not even report its status for this long."""
 _PROBE_INTERVAL_SECONDS: Final = 5.0
 _CONNECT_RETRY_INTERVAL_SECONDS: Final = 0.02
-
-A = TypeVar("A")
 
 
 async def install_domain_token(
@@ -78,7 +76,7 @@ async def undelete_keys(network: Network, address: str, approved: bytes) -> None
         await _wait_unless_coordinator_hangs(network, address, undeleting)
 
 
-async def _wait_unless_coordinator_hangs(network: Network, address: str, response: Awaitable[A]) -> A:
+async def _wait_unless_coordinator_hangs[A](network: Network, address: str, response: Awaitable[A]) -> A:
     """Await a response that may take any time; raises PeerUnavailable if the coordinator stops answering meanwhile."""
     waiting = asyncio.ensure_future(response)
     try:
@@ -183,7 +181,7 @@ class _Connection(ChannelHandler):
                     raise
             await asyncio.sleep(_CONNECT_RETRY_INTERVAL_SECONDS)
 
-    async def request(self, request: coordination.Request, kind: type[A], timeout_seconds: float | None) -> A:
+    async def request[A](self, request: coordination.Request, kind: type[A], timeout_seconds: float | None) -> A:
         """Return the response, of type ``kind``; raises the coordinator's Refusal, PeerUnavailable, or FormatError."""
         if self._channel is None:
             raise PeerUnavailable("the coordinator closed the connection")

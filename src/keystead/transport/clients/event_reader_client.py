@@ -5,7 +5,6 @@ Each query is a *permit*: a security module's signed statement of which events t
 
 import asyncio
 from collections.abc import Collection
-from typing import TypeVar
 
 from keystead.core.encoding import StrictCodec
 from keystead.core.ports import Network
@@ -13,8 +12,6 @@ from keystead.core.protocols.event_counts import AUDIT_EVENT_COUNTS_CODEC, Audit
 from keystead.core.protocols.event_lookup import RESPONSE_CODEC, AuditTrailEvents
 from keystead.errors import FormatError, PeerUnavailable, ServiceError
 from keystead.transport.exchange import send_one_request
-
-T = TypeVar("T")
 
 
 class EventReaderClient:
@@ -41,7 +38,7 @@ class EventReaderClient:
         """Return the counts of audit events from each event reader; otherwise like ``fetch_events``."""
         return await self._query_readers(permit, AUDIT_EVENT_COUNTS_CODEC)
 
-    async def _query_readers(self, permit: bytes, codec: StrictCodec[tuple[T, ...]]) -> list[tuple[T, ...]]:
+    async def _query_readers[T](self, permit: bytes, codec: StrictCodec[tuple[T, ...]]) -> list[tuple[T, ...]]:
         if not self._addresses:
             raise ServiceError(
                 "UnsupportedOperationException",
@@ -54,10 +51,10 @@ class EventReaderClient:
             raise PeerUnavailable("no event reader responded")
         return found
 
-    async def _query_reader(
+    async def _query_reader[T](
         self, address: str, permit: bytes, codec: StrictCodec[tuple[T, ...]]
     ) -> tuple[T, ...] | None:
         try:
             return codec.decode(await send_one_request(self._network, address, permit, "the event reader"))
-        except (PeerUnavailable, FormatError):
+        except PeerUnavailable, FormatError:
             return None

@@ -3,11 +3,9 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from keystead.errors import PeerUnavailable
-
-T = TypeVar("T")
 
 PROBE_INTERVAL_SECONDS: Final = 1.0
 
@@ -34,7 +32,7 @@ class AddressFailover:
         if not self.has_failed(address) and len(self._get_addresses()) > 1:
             self._probing[address] = asyncio.get_running_loop().create_task(self._wait_for_recovery(address))
 
-    async def call_first_available(self, request: Callable[[str], Awaitable[T]]) -> T:
+    async def call_first_available[T](self, request: Callable[[str], Awaitable[T]]) -> T:
         """Try a request that is harmless to repeat at one address after another; raises PeerUnavailable."""
         failure = PeerUnavailable("no service is configured")
         for address in self.rank_addresses():

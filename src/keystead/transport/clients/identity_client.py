@@ -86,7 +86,7 @@ class IdentityClient:
             connection.close()
 
     async def _send_once(
-        self, address: str, connection: "_Connection", signed: AuthenticationRequest, body: bytes
+        self, address: str, connection: _Connection, signed: AuthenticationRequest, body: bytes
     ) -> IdentityResponse:
         # This request goes on waiting, because it may be a slow change. Later ones need not queue behind it.
         overdue = asyncio.get_running_loop().call_later(
@@ -104,7 +104,7 @@ class IdentityClient:
         connection = await self._get_connection(address, GREETING_TIMEOUT_SECONDS)
         await connection.send_request(PROBE_REQUEST, PROBE_BODY)
 
-    async def _get_connection(self, address: str, timeout_seconds: float) -> "_Connection":
+    async def _get_connection(self, address: str, timeout_seconds: float) -> _Connection:
         """Return a connection whose handshake is complete; raises PeerUnavailable."""
         try:
             async with asyncio.timeout(timeout_seconds), self._connect_locks[address]:
@@ -114,7 +114,7 @@ class IdentityClient:
         except TimeoutError:
             raise PeerUnavailable("the authentication service does not answer") from None
 
-    async def _connect(self, address: str) -> "_Connection":
+    async def _connect(self, address: str) -> _Connection:
         connection = _Connection(self._identity)
         try:
             await self._network.connect(address, connection)

@@ -70,7 +70,7 @@ class IdentityStoreClient:
         except TimeoutError:
             self.close()
             raise PeerUnavailable("the authentication service did not respond in time") from None
-        except (PeerUnavailable, Refusal):
+        except PeerUnavailable, Refusal:
             self.close()
             raise
         return self._decrypt_store_key(response) if response.sealed_store else None

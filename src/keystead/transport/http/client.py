@@ -23,7 +23,7 @@ from keystead.primitives.tls import create_client_context
 
 DEFAULT_MAX_RESPONSE_BYTES: Final = 32 * 1024
 _READ_BUFFER_BYTES: Final = 8 * 1024
-"""Since Python 3.14, the default exceeds the limit above, which a body that nobody reads would then break."""
+"""Python's default exceeds the limit above, which a body that nobody reads would then break."""
 REQUEST_ERRORS: Final = (OSError, HTTPException)
 """Raised when sending a request or reading its response fails. A malformed URL or header raises ValueError."""
 

@@ -69,7 +69,7 @@ class SharedServerState:
         self._date = b""
         self._date_expires = 0.0
 
-    def remove_connection(self, connection: "Connection", *, was_rejected: bool) -> None:
+    def remove_connection(self, connection: Connection, *, was_rejected: bool) -> None:
         """Remove a closed connection."""
         self.connections.discard(connection)
         if self.balancer is not None:

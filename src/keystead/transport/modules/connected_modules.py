@@ -101,7 +101,7 @@ class ConnectedModules(ModuleClientListener):
 async def _send_report(connection: ModuleConnection, report: ReportChangeResult) -> bool:
     try:
         return await connection.call(report) == ChangeResultResponse(is_recorded=True)
-    except (PeerUnavailable, Refusal):
+    except PeerUnavailable, Refusal:
         return False
 
 

@@ -155,7 +155,7 @@ class ModuleClient:
             async with asyncio.timeout(GREETING_TIMEOUT_SECONDS):
                 await self._network.connect(self.address, fresh)
                 await self._attach_session(fresh)
-        except (PeerUnavailable, Refusal, TimeoutError):
+        except PeerUnavailable, Refusal, TimeoutError:
             fresh.close()
             return False
         except BaseException:

@@ -22,14 +22,14 @@ from keystead.primitives.secret import wipe
 class ModuleConnectionListener(Protocol):
     """Receives the events of a connection, on the event loop."""
 
-    def on_response(self, connection: "ModuleConnection", content: bytearray) -> None:
+    def on_response(self, connection: ModuleConnection, content: bytearray) -> None:
         """Handle the module's response to the oldest unanswered batch of requests.
 
         The method must remove that batch from ``connection.in_flight``. ``content``, the decrypted response, is wiped
         after the call. To close the connection, raise an exception of type ``Refusal``.
         """
 
-    def on_closed(self, connection: "ModuleConnection") -> None:
+    def on_closed(self, connection: ModuleConnection) -> None:
         """Handle the end of the connection; called once. The frames left in ``in_flight`` were not answered."""
 
 

@@ -581,7 +581,7 @@ async def _identify_module(connection: ModuleConnection) -> ModuleId | None:
     try:
         async with asyncio.timeout(FRAME_TIMEOUT_SECONDS):
             await connection.call(Identify())
-    except (TimeoutError, PeerUnavailable, Refusal):
+    except TimeoutError, PeerUnavailable, Refusal:
         return None
     return ModuleId(connection.greeting.result().module)
 

@@ -93,7 +93,7 @@ class SessionRenewer:
         while True:
             try:
                 session = await self._negotiate(clients)
-            except (PeerUnavailable, Refusal):
+            except PeerUnavailable, Refusal:
                 await asyncio.sleep(backoff.next_delay())
                 continue
             self._session = session

@@ -12,6 +12,7 @@ from mmap import mmap
 from typing import Final
 
 from keystead.core.operations.quotas import spend_quota
+from keystead.primitives.memory_files import create_memory_file
 
 _BUCKET_COUNT: Final = 4096
 _SLOTS_PER_BUCKET: Final = 4
@@ -27,7 +28,7 @@ class SharedRequestCounts:
 
     def __init__(self) -> None:
         """Start with no requests counted."""
-        self._file = os.memfd_create("requests")
+        self._file = create_memory_file("requests")
         size = _BUCKET_COUNT * _SLOTS_PER_BUCKET * _SLOT_BYTES
         os.ftruncate(self._file, 2 * size)
         shared = memoryview(mmap(self._file, 2 * size))

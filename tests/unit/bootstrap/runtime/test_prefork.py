@@ -10,9 +10,11 @@ from contextlib import contextmanager
 
 from keystead.bootstrap.runtime.prefork import STARTUP_FAILURE_EXIT_STATUS
 from keystead.host.run_record import read_run_record
+from tests.process_descriptors import open_process
 
 PROGRAM = """
 import os, signal, sys
+from tests.process_descriptors import open_process
 from keystead.bootstrap.runtime.prefork import start_workers
 number = start_workers(3, "test", {monitoring!r})
 {act}
@@ -67,7 +69,7 @@ def test_workers_exit_with_their_parent() -> None:
     """Also if it is killed, so that whoever starts it again finds no old ones."""
     with run_process_group() as parent:
         processes = read_started_pids(parent, 3)
-        descriptors = [os.pidfd_open(process) for process in processes.values()]
+        descriptors = [open_process(process) for process in processes.values()]
         parent.kill()
         for descriptor in descriptors:
             assert select.select([descriptor], [], [], 30)[0]

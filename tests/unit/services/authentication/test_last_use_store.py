@@ -92,7 +92,7 @@ class Process:
             SimpleNamespace(now=lambda: DEFAULT_TIME_MS),
         )
 
-    def use(self, key: str, now: int = DEFAULT_TIME_MS) -> "Process":
+    def use(self, key: str, now: int = DEFAULT_TIME_MS) -> Process:
         """Record a use."""
         self.tracker.record(key, None, "kms", REGION, now)
         return self

@@ -51,7 +51,7 @@ class World:
         """Record an event."""
         self.events.append((event, fields))
 
-    async def allow_writes(self) -> "World":
+    async def allow_writes(self) -> World:
         """Make the repository accept records under the domain key."""
         await self.repository.allow_writes(self.domain.state.newest_key_id, 1)
         return self

@@ -126,18 +126,18 @@ class Host:
         self.readiness = ReadinessTracker(self.clock)
         self.server = LinkServer(listener, self.trust, offers, self.documents, self.readiness, self.log, patience)
 
-    def get_peer(self, other: "Host", name: str = "") -> Peer:
+    def get_peer(self, other: Host, name: str = "") -> Peer:
         """Return the link of another host."""
         return Peer(PeerAddress(name or other.name, *other.address), self.trust, self.log)
 
-    def forward_service(self, other: "Host", service: str) -> str:
+    def forward_service(self, other: Host, service: str) -> str:
         """Listen for a service of another host, and return the path of the socket."""
         path = self.folder / f"{self.name}-{other.name}-{service}"
         bound = BoundSocket(f"unix:{path}", group_may_connect=False)
         self.services.append(RemoteService(self.get_peer(other), service, bound, self.log))
         return str(path)
 
-    def exchange_documents(self, other: "Host") -> None:
+    def exchange_documents(self, other: Host) -> None:
         """Exchange documents with another host until the end."""
         randomness = SeededRandomness(1, "backoff")
         self.tasks.append(asyncio.create_task(self.get_peer(other).exchange_documents(self.documents, randomness)))

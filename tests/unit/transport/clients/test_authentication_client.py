@@ -276,7 +276,7 @@ def test_requests_to_an_unresponsive_service_time_out() -> None:
 class DenyingHandler(ChannelHandler):
     """An authentication service that denies every request, with its name."""
 
-    def __init__(self, service: "Service") -> None:
+    def __init__(self, service: Service) -> None:
         self.service = service
         self.channel: Channel | None = None
 

@@ -100,7 +100,7 @@ class World:
     def start(self, client: Any) -> None:
         self._tasks.append(asyncio.create_task(client.run()))
 
-    async def listen_on_both(self, service: Callable[["World", str], ChannelHandler]) -> None:
+    async def listen_on_both(self, service: Callable[[World, str], ChannelHandler]) -> None:
         for address in ADDRESSES:
             await self.node.listen(address, partial(service, self, address))
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -12,8 +11,6 @@ from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
 from keystead.errors import OperatorError
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory
 from keystead.output.result import Remark, Result
-
-T = TypeVar("T")
 
 
 def list_further_regions(data: Path) -> list[Path]:
@@ -48,7 +45,7 @@ def choose_regions_for_target(data: Path, target: str, builder: ResultBuilder) -
     return further
 
 
-def apply_to_regions(
+def apply_to_regions[T](
     regions: Iterable[Path], action: Callable[[Path, ResultBuilder], T], builder: ResultBuilder
 ) -> dict[str, T]:
     """Return the action's value for each additional region. Raises OperatorError only after trying all of them."""

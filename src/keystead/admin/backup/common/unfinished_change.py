@@ -102,7 +102,7 @@ def _read_choices(data: Path) -> BackupChoices:
 def _read_record(data: Path) -> _Record | None:
     try:
         return msgspec.json.decode(read_regular_file(data / _RECORD_FILE), type=_Record)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         present = _read_choices(data)
         policy = continuous_files.read_policy(data)
     if policy is None or present.recipients in {(), policy.recipients}:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from keystead.admin.backup.common.replay_options import ReplayOptions, open_target_of_other_host
 from keystead.admin.cluster.kubectl import Cluster
@@ -14,8 +14,6 @@ from keystead.backup.state.state_files import S3Settings
 from keystead.backup.target.targets import DOWNLOAD_PIECE_BYTES, BackupTarget, DirectoryTarget
 from keystead.errors import OperatorError, PeerUnavailable
 from keystead.host import service_names
-
-T = TypeVar("T")
 
 _PIPE_LOCK: Final = threading.Lock()
 """Segments are read by several threads, but a pipe carries one call at a time."""
@@ -45,7 +43,7 @@ class _VolumeDirectory:
                 return
             yield piece
 
-    def _call(self, function: Callable[..., T], *arguments: Any) -> T:  # noqa: ANN401 - those of the function
+    def _call[T](self, function: Callable[..., T], *arguments: Any) -> T:  # noqa: ANN401 - those of the function
         try:
             with _PIPE_LOCK:
                 return call_at(self._directory, function, *arguments)

@@ -79,7 +79,7 @@ class Assembly:
                     while not (answer := channel.receive(list[Part])):
                         channel.send(next(batches, b""))
                     return answer[0]
-        except (KeysteadError, OSError):
+        except KeysteadError, OSError:
             return Part(ProofResult(Proof.FAILED, "it does not answer, or has not pinned the recipients"))
 
 

@@ -4,7 +4,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from itertools import count
-from typing import IO, Final, TypeVar, cast
+from typing import IO, Final, cast
 
 import msgspec
 
@@ -15,8 +15,6 @@ from keystead.errors import FormatError
 from keystead.primitives import sealing
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
-
-T = TypeVar("T")
 
 _LABEL: Final = DomainSeparationLabel.BACKUP_CHANNEL
 _GREETING_TIMEOUT_SECONDS: Final = 10
@@ -65,7 +63,7 @@ class Channel:
             nonce + sealing.seal(self._key, _LABEL, nonce, msgspec.msgpack.encode(message), next(self._sent))
         )
 
-    def receive(self, kind: type[T], max_bytes: int = _MAX_MESSAGE_BYTES) -> T:
+    def receive[T](self, kind: type[T], max_bytes: int = _MAX_MESSAGE_BYTES) -> T:
         """Wait for a message of this type."""
         sealed = self._pipe.receive(bytes, max_bytes)
         nonce, ciphertext = sealed[: sealing.NONCE_BYTES], sealed[sealing.NONCE_BYTES :]

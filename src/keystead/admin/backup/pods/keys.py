@@ -63,7 +63,7 @@ class WriterSecret:
         derive_key_material(self.channel_key, DomainSeparationLabel.BACKUP_CHANNEL_KEY, name, key)
         return Pin(frozenset(entry.public_key for entry in self.keys.recipients), self.keys.root_secrets, bytes(key))
 
-    def replace_keys(self, keys: WriterKeys) -> "WriterSecret":
+    def replace_keys(self, keys: WriterKeys) -> WriterSecret:
         """Return the Secret for other recipients. A removed one knows the stream's key, so a new stream begins."""
         if set(self.keys.fingerprints) <= set(keys.fingerprints):
             return dataclasses.replace(self, keys=keys)
@@ -84,7 +84,7 @@ def read_pin(volume: Path) -> Pin | None:
     """Return a volume's pin; None if it is missing or damaged."""
     try:
         return decode_state_file(PIN_FILE, read_regular_file(volume / PIN_FILE), Pin)
-    except (FileNotFoundError, FormatError):
+    except FileNotFoundError, FormatError:
         return None
 
 

@@ -162,7 +162,7 @@ def read_installation_settings(data: Path) -> HostSettings:
     """Like ``read_settings``, for a directory that is only compared with, and may be damaged."""
     try:
         return read_settings(data)
-    except (OSError, OperatorError):
+    except OSError, OperatorError:
         return UNREAD_SETTINGS
 
 

@@ -248,7 +248,7 @@ def _read_segment_time(store: SegmentStore, reference: SegmentReference) -> int:
     """Return the time of a segment that a restore can do without; 0 if it is unavailable."""
     try:
         stored = store.read(reference.number)
-    except (OSError, PeerUnavailable):
+    except OSError, PeerUnavailable:
         return 0
     return 0 if stored is None else stored.segment.time
 
@@ -456,7 +456,7 @@ class _SegmentReplayer:
         changes = [content for content in changes if sha256(content) not in self._already_applied]
         try:
             await self._database.write(partial(_replay_journal_changes, changes))
-        except (ConflictError, DuplicateError, FormatError):
+        except ConflictError, DuplicateError, FormatError:
             raise ReplayStoppedError(
                 f"a change after position {self._checkpoint.position} of the journal conflicts with the stored keys; "
                 "somebody may have edited the database"

@@ -155,7 +155,7 @@ class BackupFileUpdater:
             raise stopped
         try:
             sealed_file.SealedFile(disk, name, ENCRYPTION_LABEL_BY_STORE[name], SystemRandomness()).unseal(sealed)
-        except (FormatError, SealError):
+        except FormatError, SealError:
             raise stopped from None
 
     def _open_service_directory(self, name: str) -> HostDisk:

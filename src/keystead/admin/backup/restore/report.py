@@ -45,10 +45,10 @@ class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
     passing_backup: str | None = None
     """If the result has failed its test: the newest earlier backup that passes it."""
     warnings: list[str] = []
-    regions: list["RestoreReport"] = []
+    regions: list[RestoreReport] = []
     """The host's additional regions. The five lists of texts above include their entries."""
 
-    def add_region(self, other: "RestoreReport") -> None:
+    def add_region(self, other: RestoreReport) -> None:
         """Add the report of an additional region."""
         self.regions.append(other)
         self.gaps.extend(f"in {other.region}: {text}" for text in other.gaps)

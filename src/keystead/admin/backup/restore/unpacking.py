@@ -224,6 +224,6 @@ def _download(backup: FoundBackup) -> Iterator[bytes]:
     except (OSError, PeerUnavailable) as error:
         try:
             backup.directory.skip(name, error)
-        except (OSError, PeerUnavailable):
+        except OSError, PeerUnavailable:
             raise build_target_error(backup.path, error) from None
         raise FormatError(str(error)) from None

@@ -7,7 +7,7 @@ import os
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import Survey, survey_target
@@ -32,8 +32,6 @@ from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.stores.drill_log import read_backups_of_all_jobs
 from keystead.persistence.stores.stream_reports import read_stream_reports
 from keystead.primitives import age
-
-T = TypeVar("T")
 
 _NEXT_STEP: Final = (
     "give --recovery-key the key from your safe place, or add --new-recovery-key if you want another one"
@@ -197,7 +195,7 @@ def _has_encrypted_backup(data: Path) -> bool:
     return _read_database(data, read_last_test) is not None
 
 
-def _read_database(data: Path, query: Callable[[Database], Awaitable[T]]) -> T:
+def _read_database[T](data: Path, query: Callable[[Database], Awaitable[T]]) -> T:
     try:
         return run_on_database(locate_repository(data), query)
     except RepositoryError as error:

@@ -5,7 +5,6 @@ The record is only a reason to refuse. No recipient is ever taken from it.
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 from keystead.admin.backup.settings import notices
 from keystead.backup.full import recovery_keys
@@ -16,8 +15,6 @@ from keystead.host.data_directory import locate_repository
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.stores import drill_log, recovery_key_dates
-
-T = TypeVar("T")
 
 
 def record_change(data: Path, *, removed: Collection[str], trusted: Collection[str]) -> None:
@@ -53,7 +50,7 @@ def list_predecessors_of(data: Path, current: Collection[str]) -> set[str]:
     return read_recorded_keys(data).union(used.difference(current))
 
 
-def _use_database(data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
+def _use_database[T](data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
     try:
         return run_on_database(locate_repository(data), action)
     except RepositoryError as error:

@@ -479,7 +479,7 @@ def _require_running_coordinator(data: Path) -> None:
         # The absolute path may be too long for a socket.
         with chdir(data), socket.socket(socket.AF_UNIX) as connection:
             connection.connect(str(parse_socket_path(address)))
-    except (FileNotFoundError, ConnectionError):
+    except FileNotFoundError, ConnectionError:
         raise UnreachableError(
             "the coordinator, which takes the backups, does not respond",
             f"start Keystead; {format_command('status', data=data)} says how",

@@ -49,7 +49,7 @@ async def refresh_comparison(
         if levels is not None and levels.newest < _FIRST_LEVEL_WITH_REQUESTS:
             return _has_hourly_reading(data)
         return await _read_again(data, catalog.entries[-1].size)
-    except (OSError, OperatorError):  # the disk is full or read-only, or the files are another user's
+    except OSError, OperatorError:  # the disk is full or read-only, or the files are another user's
         return False
 
 

@@ -27,7 +27,7 @@ class RemoteHost(msgspec.Struct, frozen=True):
     address: str = ""
 
     @classmethod
-    def parse(cls, ssh: Ssh, argument: str) -> "RemoteHost":
+    def parse(cls, ssh: Ssh, argument: str) -> RemoteHost:
         """Parse ``[USER@]HOST[,name=NAME][,address=HOST:PORT]``; raises UsageError."""
         destination, *settings = argument.split(",")
         host = destination.rpartition("@")[2]

@@ -114,7 +114,7 @@ def _decrypt(root: Path, sealed: bytes) -> bytes:
         header = age.parse_header(sealed[: age.MAX_HEADER_BYTES])
         payload = io.BytesIO(sealed[len(header.encode()) :])
         return b"".join(age.decrypt_payload(identity.unwrap_file_key(header), payload))
-    except (FormatError, SealError):
+    except FormatError, SealError:
         raise ForbiddenError("these settings are damaged, or answer another request", advice) from None
 
 

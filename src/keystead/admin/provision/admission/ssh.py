@@ -32,7 +32,7 @@ class Ssh(msgspec.Struct, frozen=True):
     """The command that runs ``keystead`` as root, in the syntax of the host's shell."""
 
     @classmethod
-    def from_options(cls, ssh: str, remote_command: str) -> "Ssh":
+    def from_options(cls, ssh: str, remote_command: str) -> Ssh:
         """Parse ``--ssh`` and ``--remote-command``; raises UsageError."""
         program = split_words("--ssh", ssh)
         if not program or not remote_command.strip():

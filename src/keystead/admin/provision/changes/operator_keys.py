@@ -26,7 +26,7 @@ def find_operator_of_key(path: Path, state: DomainState) -> Operator | None:
         if path.stat().st_size > MAX_FILE_BYTES:
             return None
         key = OperatorKey.load(normalize_key(safe_paths.read_shared_file(path)))
-    except (OSError, Refusal, OperatorError):
+    except OSError, Refusal, OperatorError:
         return None
     return state.find_operator(derive_operator_id(key.public_key))
 

@@ -70,7 +70,7 @@ class Targets(msgspec.Struct, frozen=True):
     ssh: Ssh
 
     @classmethod
-    def from_options(cls, root: Path, hosts: Sequence[str] | None, ssh: str, remote_command: str) -> "Targets":
+    def from_options(cls, root: Path, hosts: Sequence[str] | None, ssh: str, remote_command: str) -> Targets:
         """Parse the options that all steps share; raises UsageError."""
         if hosts and root != Path("/"):
             raise UsageError("--root does not apply to other hosts", "give either --root or SSH destinations")

@@ -143,7 +143,7 @@ def _check_host(options: HostOptions) -> None:
     host, _ = parse_tcp_address(options.address)
     try:
         socket.getaddrinfo(host, None)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         raise UsageError(f"the name {host} does not resolve", "create its DNS record, or correct --address") from None
     if not service_restarts.is_host_running():
         raise ForbiddenError("this host is not running", f"run systemctl start {systemd_units.TARGET_UNIT}")

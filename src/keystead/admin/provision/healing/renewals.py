@@ -147,7 +147,7 @@ def _find_addresses(data: Path, addresses: Sequence[str], members: Collection[Mo
     for address in addresses:
         try:
             module = peers.fetch_module_public_keys(address, "module").id
-        except (PeerUnavailable, Refusal):
+        except PeerUnavailable, Refusal:
             continue  # a module that has left the domain may be stopped
         if module in members:
             found[module] = address

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from keystead.admin.backup.pods.recipients import pin_new_volumes
 from keystead.admin.cluster.kubectl import Cluster, get_selected_cluster
@@ -26,8 +26,6 @@ from keystead.host.waiting import poll
 from keystead.output.printing import TerminalDialog
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork, parse_socket_path
-
-T = TypeVar("T")
 
 _POLL_INTERVAL_SECONDS: Final = 3.0
 
@@ -77,7 +75,7 @@ def _survey_pods(
         return state, keys, [*plan.plan_abandonment(state, keys, _fetch_status(data)), *changes]
 
 
-def _repeat_until_reachable(
+def _repeat_until_reachable[T](
     cluster: Cluster, workloads: pod_keys.Workloads, timeout_seconds: int, action: Callable[[], T]
 ) -> T:
     reported = ""

@@ -15,7 +15,6 @@ from keystead.admin.provision.database import database_setup
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.errors import OperatorError
-from keystead.host import pem_files
 from keystead.host.config import production
 from keystead.host.state_volume import require_state_volume
 from keystead.host.terminal import print_message
@@ -54,7 +53,6 @@ def _list_checks(options: HostOptions, *, starts_later: bool) -> Iterator[Callab
         yield partial(require_state_volume, options.root)
     if options.root != Path("/"):  # the services will run on another machine
         return
-    yield _require_memory_files
     if target.has_units and not systemd_units.are_units_installed():
         yield systemd_units.require_visible_program
     if options.start:
@@ -62,14 +60,6 @@ def _list_checks(options: HostOptions, *, starts_later: bool) -> Iterator[Callab
     # Existing configuration files are kept, so the option does not apply to them.
     if options.strict and not any(production.CONFIGURATION_DIRECTORY.glob("module-*.toml")):
         yield partial(_require_protections, has_units=target.has_units, starts_later=starts_later)
-
-
-def _require_memory_files() -> None:
-    if not pem_files.HAS_MEMORY_FILES:
-        raise OperatorError(
-            "this Python was built without os.memfd_create, which the services need",
-            "install Keystead with your distribution's Python",
-        )
 
 
 def _require_protections(*, has_units: bool, starts_later: bool) -> None:
@@ -105,6 +95,6 @@ def _can_units_lock_memory() -> bool:
     soft_limit, _ = resource.getrlimit(resource.RLIMIT_MEMLOCK)
     try:
         resource.setrlimit(resource.RLIMIT_MEMLOCK, (soft_limit, resource.RLIM_INFINITY))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -52,7 +52,6 @@ from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
 
-T = TypeVar("T")
 JOIN_REQUEST_FILE: Final = "application.json"
 """File in the data directory of a new host that contains its request to join the domain."""
 MAX_INVITATION_BYTES: Final = 1024 * 1024 * 1024
@@ -174,7 +173,7 @@ def read_join_request(path: Path) -> tuple[HostJoinRequest, AddHost]:
         raise ForbiddenError(f"{path} is damaged: {error}", "copy it again from the new host") from None
 
 
-def _decode_json_file(path: Path, content: bytes, kind: type[T]) -> T:
+def _decode_json_file[T](path: Path, content: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(content, type=kind)
     except msgspec.DecodeError as error:

@@ -69,7 +69,7 @@ def start_and_take_over(options: HostOptions, identities: Sequence[age.Identity]
         added = [service for service in held.services if _add_service(held, service, options.root)]
         remainder = replace(held.without_services(*added), backups=None if has_backups else held.backups)
         _store_remainder(options, remainder)
-    except (OperatorError, OSError):
+    except OperatorError, OSError:
         production_host.start_services(options, wait=True)
         raise
     production_host.start_services(options, wait=True)

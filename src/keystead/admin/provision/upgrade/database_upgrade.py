@@ -124,6 +124,6 @@ def _is_running_different_patroni_version() -> bool:
     pid = systemd_units.run_command("systemctl", "show", "--property=MainPID", "--value", DATABASE_SERVER_UNIT).strip()
     try:
         arguments = Path("/proc", pid, "cmdline").read_bytes().split(b"\0")
-    except (FileNotFoundError, ProcessLookupError):  # the process id of a stopped unit is 0
+    except FileNotFoundError, ProcessLookupError:  # the process id of a stopped unit is 0
         return False
     return bytes(Path(patroni.PATRONI_EXECUTABLE).resolve()) not in arguments

@@ -86,12 +86,12 @@ def _find_lack_of_space(data: Path, facts: UpgradeFacts) -> Iterator[UpgradeFind
 def _has_recovery_key(data: Path) -> bool:
     try:
         return bool(recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).recipients)
-    except (OperatorError, OSError):  # only automatic backups write this file
+    except OperatorError, OSError:  # only automatic backups write this file
         return True
 
 
 def _may_have_unencrypted_job() -> bool:
     try:
         return engine.run_on_database(locate_repository(Path()), has_untested_backup)
-    except (OperatorError, RepositoryError):  # another finding names that
+    except OperatorError, RepositoryError:  # another finding names that
         return True

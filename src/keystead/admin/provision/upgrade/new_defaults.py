@@ -41,7 +41,7 @@ def forecast_new_defaults(data: Path, facts: UpgradeFacts) -> Iterator[UpgradeFi
     try:
         with open_store_directory(data) as disk:
             store = open_identity_store(disk)
-    except (OperatorError, OSError):  # as in the coordinator's container, or in an additional region
+    except OperatorError, OSError:  # as in the coordinator's container, or in an additional region
         yield report_unchecked_issuers()
         return
     for issuer in list_issuers_that_need_verified_email(store.current):

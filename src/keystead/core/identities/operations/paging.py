@@ -1,14 +1,13 @@
 """Pagination of IAM list responses."""
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from keystead.core.protocols.aws_query.rendering import ResponseContent
 
 _DEFAULT_PAGE_ITEMS: Final = 100
 MAX_PAGE_BYTES: Final = 256 * 1024
 """Size at which a page ends. The item that reaches this size is still included, so a page is never empty."""
-T = TypeVar("T")
 
 
 class PageRequest(Protocol):
@@ -23,7 +22,7 @@ class PageRequest(Protocol):
         """The maximum number of items on the page."""
 
 
-def select_page(
+def select_page[T](
     request: PageRequest, items: Iterable[T], sort_key: Callable[[T], str]
 ) -> tuple[list[T], dict[str, ResponseContent]]:
     """Return the items of a page, and the IsTruncated and Marker members of the response.
@@ -43,7 +42,7 @@ def _make_sort_key_case_insensitive(key: str) -> tuple[str, str]:
     return key.lower(), key  # keys that differ only in case still need an order
 
 
-def render_page(
+def render_page[T](
     request: PageRequest,
     items: Iterable[T],
     sort_key: Callable[[T], str],
@@ -62,7 +61,7 @@ def render_page(
     return rendered, pagination
 
 
-def add_sort_keys(items: Iterable[T]) -> list[tuple[str, T]]:
+def add_sort_keys[T](items: Iterable[T]) -> list[tuple[str, T]]:
     """Pair each item of a short list with a sort key that preserves the order."""
     return [(f"{number:03}", item) for number, item in enumerate(items, 1)]
 

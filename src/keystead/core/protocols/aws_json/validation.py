@@ -9,7 +9,7 @@ from binascii import a2b_base64, b2a_base64
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import Annotated, Any, Final, TypeVar, cast
+from typing import Annotated, Any, Final, cast
 
 from msgspec import Meta, MsgspecError, Raw, inspect, json
 
@@ -22,8 +22,6 @@ from keystead.core.protocols.aws_json.constraints import (
 )
 from keystead.core.protocols.aws_json.model import Shape, Timestamp
 from keystead.errors import ServiceError
-
-T = TypeVar("T")
 
 DECODE_ERRORS: Final = (MsgspecError, UnicodeDecodeError, RecursionError)
 """Exceptions that msgspec raises for invalid input."""
@@ -157,7 +155,7 @@ def _decode_map(item: MemberType, raw: bytes, json_path: str, violations: list[s
     return values
 
 
-def _decode_strings(
+def _decode_strings[T](
     decoder: json.Decoder[T], raw: bytes, json_path: str, container_decoder: json.Decoder[Any], expected: str
 ) -> T:
     """Decode a list or map whose values are strings or null."""
@@ -190,7 +188,7 @@ def _decode_blob(text: str, json_path: str) -> bytes:
     raise _build_type_error(json_path, "canonical base64")
 
 
-def _parse_json(decoder: json.Decoder[T], raw: bytes, json_path: str, expected: str) -> T:
+def _parse_json[T](decoder: json.Decoder[T], raw: bytes, json_path: str, expected: str) -> T:
     with suppress(*DECODE_ERRORS):
         return decoder.decode(raw)
     # Raised outside the handler: the decoder's exception may contain secret bytes and must not become the context.

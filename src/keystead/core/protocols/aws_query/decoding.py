@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from types import MappingProxyType
-from typing import Final, TypeAlias, TypeVar, cast
+from typing import Final, TypeAlias, cast
 from urllib.parse import unquote_to_bytes
 
 import msgspec
@@ -47,7 +47,6 @@ _LIST_MEMBER_NAME: Final = "member"
 _INVALID_ESCAPE_PATTERN: Final = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 
 Value: TypeAlias = "str | Mapping[str, Value] | Sequence[Value]"
-S = TypeVar("S", bound=Shape)
 
 
 class DecodedQueryRequest(msgspec.Struct, frozen=True):
@@ -134,7 +133,7 @@ def _convert_lists(value: object) -> Value:
     return [_convert_lists(members[index]) for index in indexes]
 
 
-def convert_parameters(form: DecodedQueryRequest, shape: type[S]) -> S:
+def convert_parameters[S: Shape](form: DecodedQueryRequest, shape: type[S]) -> S:
     """Convert the parameters to the request shape of the service model; raises ServiceError ValidationError.
 
     An unknown parameter is rejected rather than ignored, because it might be meant to restrict the request.

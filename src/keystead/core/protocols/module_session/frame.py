@@ -62,7 +62,7 @@ class ConnectionIdentity(msgspec.Struct, frozen=True, kw_only=True):
     """The module's 16 random bytes, then the operator's."""
 
     @classmethod
-    def from_greeting(cls, greeting: Greeting, client_nonce: bytes) -> "ConnectionIdentity":
+    def from_greeting(cls, greeting: Greeting, client_nonce: bytes) -> ConnectionIdentity:
         """Return the ids that identify a connection, from the module's first message and the client's nonce."""
         return cls(
             module=greeting.module,

@@ -7,7 +7,7 @@ and then responds to calls in order.
 The module logs the class name of a rejected request, so these names are part of its interface.
 """
 
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
@@ -41,7 +41,6 @@ MAX_COMPARISONS_PER_MESSAGE: Final = 32
 CallNumber = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 Level = Annotated[int, msgspec.Meta(ge=1, lt=2**16)]
 """A format level (``core.format_level``)."""
-A = TypeVar("A")
 
 
 class Identify(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -739,7 +738,7 @@ _REPLY_CODEC: Final[encoding.StrictCodec[ResponseEnvelope]] = encoding.StrictCod
 )
 
 
-def expect_response(kind: type[A], response: Response) -> A:
+def expect_response[A](kind: type[A], response: Response) -> A:
     """Return the response if it has this type; raises FormatError."""
     if not isinstance(response, kind):
         raise FormatError("the module sent an answer of the wrong type")

@@ -141,7 +141,7 @@ class RequestTemplate(msgspec.Struct, frozen=True, gc=False):
     """The canonical request with ``%b`` for the value of each signed header, and for the body digest."""
     select_signed: Callable[[HeaderValues], HeaderValues]
     """Returns the values of the signed headers."""
-    alternative: "RequestTemplate | None" = None
+    alternative: RequestTemplate | None = None
     """The same request with another spelling of its query, which the client may have signed instead."""
 
     def string_to_sign(self, timestamp: bytes, values: HeaderValues, body_digest: bytes) -> bytes:

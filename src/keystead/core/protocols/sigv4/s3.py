@@ -89,7 +89,7 @@ class S3SignatureFields(msgspec.Struct, frozen=True, gc=False):
         """The string that was signed. Only meaningful after ``verify``."""
         return self.candidate_strings[0]
 
-    def verify(self, key: Mac) -> "S3SignatureFields":
+    def verify(self, key: Mac) -> S3SignatureFields:
         """Verify the signature against each string that the client may have signed.
 
         Returns a copy of this object in which ``string_to_sign`` is the string that matched. Each comparison takes

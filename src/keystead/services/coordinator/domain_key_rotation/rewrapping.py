@@ -281,11 +281,6 @@ class Rewrapper:
         Raises RepositoryError, PeerUnavailable, or the security module's error if it rejects a whole batch. Keys that
         were already stored stay rewrapped.
         """
-        # Run in a separate task. Python 3.11 counts a failed TaskGroup as a cancellation of the task that waited for
-        # it, so the caller's next timeout would cancel the caller instead of raising TimeoutError.
-        await asyncio.create_task(self._run_pass(rotation, old, may_continue))
-
-    async def _run_pass(self, rotation: int, old: Sequence[DomainKeyId], may_continue: Callable[[], bool]) -> None:
         self.rejected_count, self.rejected_keys = 0, ()
         self._previously_outdated, self._outdated = self._outdated, []
         self._responses_in_pass = 0
@@ -360,7 +355,7 @@ class Rewrapper:
             asyncio.get_running_loop().call_later(delay, module_slots.release)
         if len(response.outcomes) != len(page):
             raise FormatError("the module returned a wrong number of records")
-        return tuple(map(_discard_if_outdated, page, response.outcomes))
+        return tuple(map(_discard_if_outdated, page, response.outcomes, strict=False))
 
 
 def _discard_if_outdated(listed: repository.KeyToRewrap, outcome: KeyRewrapResult) -> KeyRewrapResult:

@@ -255,7 +255,7 @@ class Rotator:
         for _ in range(_MAX_CONFIRMATION_ATTEMPTS):
             try:
                 return await self._rewrapper.requeue_live_keys(old)
-            except (PeerUnavailable, SessionExpired):
+            except PeerUnavailable, SessionExpired:
                 await asyncio.sleep(POLL_INTERVAL_SECONDS)
             except TimeoutError:
                 break  # the operator's command would not wait for another attempt

@@ -17,7 +17,7 @@ other requests. The outcomes are written to the audit trail before any of them l
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.state import DomainState
@@ -77,9 +77,6 @@ from keystead.services.security_module.requests.stages import (
 )
 from keystead.services.security_module.vault.vault import DomainVault
 
-T = TypeVar("T")
-U = TypeVar("U")
-E = TypeVar("E")
 INTERNAL_ERROR_CODE: Final = "KMSInternalException"
 BATCH_CPU_BUDGET_SECONDS: Final = 0.01
 """CPU time after which a frame's batch operations return unfinished, so that the module can serve other clients."""
@@ -87,7 +84,7 @@ BATCH_TIMEOUT_SECONDS: Final = 0.05
 """Wall-clock time after which batch operations return unfinished anyway, so that front ends do not assume a hang."""
 
 
-def apply_stage_to_each_item(
+def apply_stage_to_each_item[T, U, E](
     stage: Callable[[T], U], items: Sequence[T | E], final_type: type[E], on_error: Callable[[int, Exception], E]
 ) -> list[U | E]:
     """Call ``stage`` on each item, and return the results.
@@ -197,7 +194,7 @@ class RequestExecutor:
         """Raise RecordError if the module has seen a newer state of the key."""
         try:
             self.rollback_guard.check(metadata, now)
-        except (ServiceError, OutdatedRecord):
+        except ServiceError, OutdatedRecord:
             raise RecordError("the supplied key record is outdated: the module has seen a newer one") from None
 
     def execute_frame(self, content: Buffer, audience: OperatorId, now: int) -> bytearray:

@@ -57,7 +57,7 @@ class RecordRewrapper:
         self._rollback_guard.require_current_state(opened.metadata)
         return opened
 
-    def _rewrap_key_material(self, key: VerifiedKeyRecord, newest: DomainKeyId) -> "_KeyWithRewrappedMaterial":
+    def _rewrap_key_material(self, key: VerifiedKeyRecord, newest: DomainKeyId) -> _KeyWithRewrappedMaterial:
         """Re-encrypt the material of each key version under the newest domain key.
 
         A key that is being shredded is skipped, so that its material is destroyed together with the old domain key.
@@ -75,7 +75,7 @@ class RecordRewrapper:
             key, tuple([self._vault.rewrap_token(key, number) for number in under_old_keys]), left_behind=False
         )
 
-    def _rewrap_metadata(self, rewrapped: "_KeyWithRewrappedMaterial", newest: DomainKeyId) -> KeyRewrapResult:
+    def _rewrap_metadata(self, rewrapped: _KeyWithRewrappedMaterial, newest: DomainKeyId) -> KeyRewrapResult:
         """Put the digests of a key's re-encrypted material into its metadata record, then re-encrypt the record."""
         key, tokens = rewrapped.key, rewrapped.tokens
         if not tokens and read_domain_key_id(key.sealed) == newest:

@@ -122,7 +122,7 @@ class SessionManager:
         """
         try:
             opened = self.open(token, now)
-        except (FormatError, SealError):
+        except FormatError, SealError:
             raise UnknownVoucher(
                 "cannot decrypt the session token that was issued to the authentication service"
             ) from None

@@ -55,7 +55,7 @@ class RootSecretsInHsm:
         """Delete the secret, or mark it for a retry if the device does not respond or this is a copy."""
         try:
             self._device.destroy_root_secret(generation)
-        except (DeviceUnavailable, NotTakenOver):
+        except DeviceUnavailable, NotTakenOver:
             self._pending_deletions.add(generation)
         else:
             self._pending_deletions.discard(generation)

@@ -165,7 +165,7 @@ class EncryptedStateFile:
             secret = self._slot.create_new_root_secret(before)
         try:
             self._write(content, before + 1, secret)
-        except (NotKept, DeviceUnavailable):
+        except NotKept, DeviceUnavailable:
             self._destroy(before + 1)
             raise
         self._generation, self._root = before + 1, secret

@@ -3,7 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import msgspec
 from msgspec.structs import replace
@@ -20,7 +20,6 @@ from keystead.services.storage.records.bucket_records import BucketRecordStore
 from keystead.services.storage.requests import AuthorizedRequest, ReceivedRequest
 from keystead.transport.clients.authentication_client import AuthorizedStorageRequest
 
-T = TypeVar("T")
 _KEY_NOT_FOUND_CODE: Final = "NotFoundException"
 _UNKNOWN_MATERIAL_CODE: Final = "InvalidCiphertextException"
 
@@ -194,7 +193,7 @@ class DataKeyProvider:
             await self._keys.execute(creation, permitted.voucher, permitted.request.region)
 
 
-async def _try_data_key_copies_newest_first(
+async def _try_data_key_copies_newest_first[T](
     stored: Sequence[Sequence[StoredDataKey]], use: Callable[[tuple[StoredDataKey, ...]], Awaitable[T]]
 ) -> T:
     """Call ``use`` with the newest encrypted copies of the data keys, and fall back to older copies if needed.

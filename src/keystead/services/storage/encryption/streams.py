@@ -89,7 +89,7 @@ async def _read_exactly(content: ByteReader, size: int) -> bytes:
         return await content.readexactly(size)
     except IncompleteReadError:
         raise SealError("the stored object is truncated") from None
-    except (aiohttp.ClientError, TimeoutError, OSError):
+    except aiohttp.ClientError, TimeoutError, OSError:
         raise FormatError("the download from the object store was interrupted") from None
 
 

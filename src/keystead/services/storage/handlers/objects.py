@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from functools import partial
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Final
 
 from aiohttp.web import BaseRequest, Response, StreamResponse
 from multidict import CIMultiDict
@@ -34,7 +34,6 @@ from keystead.services.storage.store.transfers import TransferProgress
 from keystead.services.storage.store.versions import translate_not_found_error
 from keystead.services.storage.store.writes import CONDITIONAL_WRITE_HEADERS
 
-T = TypeVar("T")
 MAX_UPLOAD_BYTES: Final = 5 * 1024**3
 """Maximum size of an object or part in a single request, as in Amazon S3."""
 _READ_CONDITION_HEADERS: Final = ("if-match", "if-none-match", "if-modified-since", "if-unmodified-since")
@@ -129,7 +128,7 @@ class ObjectHandler(ObjectHandlerBase):
     async def _read_parts(self, stored_object: StoredObject, key: Secret) -> Sequence[layout.Part]:
         try:
             return await self._reader.read_parts(stored_object, key)
-        except (SealError, FormatError):
+        except SealError, FormatError:
             raise build_damaged_object_error() from None
 
     async def get(self, request: AuthorizedRequest, http: BaseRequest) -> StreamResponse:
@@ -137,7 +136,7 @@ class ObjectHandler(ObjectHandlerBase):
         with self._transfers.track_transfer(http) as transfer:
             return await self._read_with_retries(request, lambda: self._get(request, http, transfer))
 
-    async def _read_with_retries(self, request: AuthorizedRequest, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _read_with_retries[T](self, request: AuthorizedRequest, attempt: Callable[[], Awaitable[T]]) -> T:
         try:
             return await retry_on_conflict(attempt)
         except StoreError as error:

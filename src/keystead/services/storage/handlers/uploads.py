@@ -248,7 +248,7 @@ class MultipartUploadHandler:
                 await self._part_checksums.verify(
                     key, checksum_records, checksums, extract_checksums(request.parsed.headers)
                 )
-            except (SealError, FormatError):
+            except SealError, FormatError:
                 raise build_damaged_object_error() from None
         manifest = streams.seal_manifest(layout.encode_manifest(parts), key.view, self._randomness)
         last = ListedPart(parts[-1].number + (0 if short_part else 1), "")

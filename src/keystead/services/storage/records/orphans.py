@@ -57,7 +57,7 @@ async def find_orphaned_amendments(store: ObjectStore, scope: ObjectName, amendm
         for kind in _LIST_APIS_TO_CONFIRM_DELETION:
             if candidates:
                 candidates -= await _find_amendments_in_use(store, scope, kind, candidates)
-    except (_Inconclusive, ServiceError, FormatError):
+    except _Inconclusive, ServiceError, FormatError:
         return set()
     return candidates
 
@@ -102,7 +102,7 @@ async def _filter_updates_by_object(store: ObjectStore, listed: ObjectName, amen
     return amendments & {build_amendment_path(listed, metadata)}
 
 
-async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingApi) -> AsyncGenerator[ObjectName, None]:
+async def _list_objects(store: ObjectStore, scope: ObjectName, kind: ListingApi) -> AsyncGenerator[ObjectName]:
     """Yield a bucket's objects or object versions, depending on ``kind``, without delete markers.
 
     If ``scope`` has an object key, only the entries with that key are yielded.

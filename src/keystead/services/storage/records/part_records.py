@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -14,13 +14,12 @@ from keystead.primitives.secret import Secret
 from keystead.services.storage.checksums import encode_checksum, matches_object_checksum
 from keystead.services.storage.store.object_store import ObjectStore
 
-T = TypeVar("T")
 _MAX_CONCURRENT_REQUESTS: Final = 32
 """Limit on concurrent object store requests for one client."""
 _checksums_decoder: Final = msgspec.msgpack.Decoder(dict[str, bytes])
 
 
-async def gather_in_batches(calls: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
+async def gather_in_batches[T](calls: Sequence[Callable[[], Awaitable[T]]]) -> list[T]:
     """Run these calls concurrently in bounded batches, and return their results in order."""
     results: list[T] = []
     for start in range(0, len(calls), _MAX_CONCURRENT_REQUESTS):

@@ -20,7 +20,7 @@ class RangeDownload:
         """Return the next bytes. If the connection fails, one new connection gets the chance to deliver them."""
         try:
             content = await self._response.content.readexactly(size)
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             self.close()
             self._response = await self._resume(self._offset)
             content = await self._response.content.readexactly(size)

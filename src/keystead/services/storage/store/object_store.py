@@ -293,7 +293,7 @@ async def read_body(response: aiohttp.ClientResponse) -> bytes:
             body += chunk
             if len(body) > MAX_RESPONSE_BYTES:
                 raise build_store_unavailable_error()
-    except (aiohttp.ClientError, TimeoutError, OSError):
+    except aiohttp.ClientError, TimeoutError, OSError:
         raise build_store_unavailable_error() from None
     return bytes(body)
 

@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import closing, suppress
 from functools import partial
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Final
 
 import aiohttp
 import msgspec
@@ -45,7 +45,6 @@ from keystead.services.storage.workarounds.lost_content import send_read
 from keystead.services.storage.workarounds.remnants import is_empty_object_left_by_ceph
 from keystead.services.storage.workarounds.store_products import ObjectStoreSoftware
 
-T = TypeVar("T")
 _TAG_COUNT_HEADER: Final = "x-amz-tagging-count"
 _VERSION_ID_HEADER: Final = "x-amz-version-id"
 _PRECONDITION_FAILED_MESSAGE: Final = "At least one of the pre-conditions you specified did not hold"
@@ -119,7 +118,7 @@ class StoredObject(msgspec.Struct, frozen=True, gc=False):
         return self.response.headers.get("ETag", "")
 
 
-async def retry_on_conflict(attempt: Callable[[], Awaitable[T]]) -> T:
+async def retry_on_conflict[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """Retry ``attempt`` while concurrent writes replace the object; raise SlowDown after too many tries."""
     for _ in range(_MAX_CONFLICT_ATTEMPTS):
         with suppress(Replaced):
@@ -240,7 +239,7 @@ class ObjectReader:
         start: int,
         end: int,
         full_response: aiohttp.ClientResponse | None = None,
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yield the plaintext from ``start`` up to ``end``, reusing ``full_response`` if the object is already open.
 
         Raises ServiceError before yielding any byte that fails authentication. If another request has overwritten or
@@ -263,7 +262,7 @@ class ObjectReader:
             with closing(RangeDownload(response, plan.start, resume)) as download:
                 async for piece in streams.decrypt_stream(download, plan, label, key.view, header):
                     yield piece
-        except (SealError, FormatError):
+        except SealError, FormatError:
             raise build_damaged_object_error() from None
 
     async def _reopen_range(self, stored_object: StoredObject, start: int, end: int) -> aiohttp.ClientResponse:

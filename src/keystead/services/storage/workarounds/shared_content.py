@@ -48,7 +48,7 @@ async def read_headers(store: ObjectStore, name: ObjectName) -> Mapping[str, str
 
 async def iter_multipart_candidates(
     store: ObjectStore, scope: ObjectName, sizes: Collection[str] = ()
-) -> AsyncGenerator[ObjectName, None]:
+) -> AsyncGenerator[ObjectName]:
     """Yield the versions that may have been uploaded in parts, of one object or, without a key, of a whole bucket.
 
     If ``sizes`` is not empty, versions of other stored sizes are left out.

@@ -36,21 +36,21 @@ class TlsHost:
         HostDisk(self.incoming / "operator").write("operator_key", _ADA.key.dump())
         directory.complete_initialization(Installation("123456789012", "eu-central-1", _PARTIES.state.domain.hex()))
 
-    def run(self, command: str, status: int = 0) -> "TlsHost":
+    def run(self, command: str, status: int = 0) -> TlsHost:
         assert run_cli([*shlex.split(command), "--root", str(self.root)]) == status
         return self
 
-    def init(self, options: str = f"--tls-name {NAME}") -> "TlsHost":
+    def init(self, options: str = f"--tls-name {NAME}") -> TlsHost:
         return self.run(f"init --operator-key {self.root}/ada --host 0.0.0.0 {options}")
 
-    def add_services(self) -> "TlsHost":
+    def add_services(self) -> TlsHost:
         (self.root / "access-key").write_text("id\nsecret\n")
         storage = f"storage --object-store https://s3.example --object-store-credentials {self.root}/access-key"
         for number, service in enumerate((storage, "identity", "kmip")):
             self.run(f"host add-service {service} --output {self.root}/{number}.request")
         return self
 
-    def use_released_certificates(self) -> "TlsHost":
+    def use_released_certificates(self) -> TlsHost:
         """Replace the TLS files with those that version 0.5 would have written."""
         for file in (self.state / STORE_FILE, *self.etc.glob("*.pem")):
             file.unlink()

@@ -10,7 +10,7 @@ from keystead.admin.common import systemd_units
 from keystead.admin.provision.setup.host_check import require_suitable_host
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.errors import OperatorError
-from keystead.host import builtin_database, pem_files
+from keystead.host import builtin_database
 from keystead.host.config import production
 from keystead.primitives import secret
 from keystead.services.database import etcd, patroni
@@ -62,12 +62,6 @@ def test_a_kernel_that_no_boot_option_cures_is_refused(monkeypatch, release):
     monkeypatch.setattr(platform, "release", lambda: release)
     with pytest.raises(OperatorError, match="memfd_secret"):
         require_suitable_host(HostOptions(root=ROOT), starts_later=True)
-
-
-def test_a_python_without_memory_files_is_refused(monkeypatch):
-    monkeypatch.setattr(pem_files, "HAS_MEMORY_FILES", False)
-    with pytest.raises(OperatorError, match="memfd_create"):
-        require_suitable_host(HostOptions(root=ROOT, strict=False))
 
 
 def test_an_unsuitable_host_is_not_changed(monkeypatch, tmp_path, capsys):

@@ -60,7 +60,7 @@ class Host:
     def run(self, command: str) -> int:
         return run_cli([*shlex.split(command), "--root", str(self.root)])
 
-    def init(self, options: str = "") -> "Host":
+    def init(self, options: str = "") -> Host:
         if "--object-store" in options and self.incoming.exists():
             HostDisk(self.incoming / "storage").write("operator_key", ADA_KEY)
         assert self.run(f"init --operator-key ada {options}") == 0

@@ -36,11 +36,11 @@ class Peers:
         self.modules = [self.domain.start_module(number, self.randomness) for number in range(2)]
         self.members: dict[ModuleId, bytes] = {member.id: member.ed25519 for member in self.domain.members}
 
-    def connect(self, module: SessionModule | None = None) -> "Wire":
+    def connect(self, module: SessionModule | None = None) -> Wire:
         """Return a connection after the greeting."""
         return Wire(self, module or self.modules[0])
 
-    def make_hello(self, wire: "Wire") -> PendingHandshake:
+    def make_hello(self, wire: Wire) -> PendingHandshake:
         """Return a hello for the greeting on this connection."""
         identity = self.domain.identity
         return create_hello(
@@ -53,13 +53,13 @@ class Peers:
             self.clock.time,
         )
 
-    def negotiate(self, wire: "Wire") -> Session:
+    def negotiate(self, wire: Wire) -> Session:
         """Return a session that was negotiated on this connection."""
         offered = self.make_hello(wire)
         answer = wire.module.negotiate(Negotiate(offered.hello), wire.far.greeting)
         return offered.verify_response(answer.accept, self.members, self.clock.time)
 
-    def connect_with_session(self, module: SessionModule | None = None, session: Session | None = None) -> "Wire":
+    def connect_with_session(self, module: SessionModule | None = None, session: Session | None = None) -> Wire:
         """Return a connection with an attached session."""
         wire = self.connect(module)
         wire.attach(session or self.negotiate(wire), self.randomness.generate_bytes(16))

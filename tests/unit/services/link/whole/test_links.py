@@ -70,7 +70,7 @@ async def send_and_receive(path: str, message: bytes) -> bytes:
     writer.write(message)
     try:
         return await reader.readexactly(len(message))
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return b""
     finally:
         writer.close()

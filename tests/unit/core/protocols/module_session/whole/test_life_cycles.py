@@ -3,18 +3,17 @@
 from collections.abc import Mapping
 from enum import Enum
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
 from keystead.core.protocols.module_session import connection, operator_connection
 
-State = TypeVar("State", bound=Enum)
-Event = TypeVar("Event", bound=Enum)
 SPECIFICATION = Path(__file__).parents[6] / "spec" / "module-session.md"
 
 
-def format_life_cycle_table(title: str, transitions: Mapping[tuple[State, Event], State], events: type[Event]) -> str:
+def format_life_cycle_table[State: Enum, Event: Enum](
+    title: str, transitions: Mapping[tuple[State, Event], State], events: type[Event]
+) -> str:
     """Return the table of a life cycle, without the final state."""
     names = [event.value.removesuffix(" of the attach") for event in events]
     rows = [f"| {title} | {' | '.join(names)} |", "|---" * (len(names) + 1) + "|"]
