@@ -72,7 +72,7 @@ def _list_functions(file: str, scope: ast.Module | ast.ClassDef, prefix: str = "
         if isinstance(node, ast.ClassDef):
             yield from _list_functions(file, node, f"{prefix}{node.name}.")
         else:
-            name = getattr(node, "name", "<module>")
+            name = node.name if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) else "<module>"
             nodes = [inner for inner in ast.walk(node) if isinstance(inner, ast.stmt | ast.Call | ast.Await)]
             yield _Function(file, prefix + name, name, nodes)
 
