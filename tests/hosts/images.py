@@ -18,11 +18,16 @@ from tests.release_files import find_last_release_file
 CHECKOUT = "/srv/keystead"
 """The path of this version's source files on each machine."""
 NEWER_POSTGRESQL = "/opt/postgresql"
+PYTHON_VERSION = (REPOSITORY / ".python-version").read_text().strip()
+PYTHON_PREFIX = f"/opt/python{PYTHON_VERSION}"
+"""Where machines have conda-forge's Python, as ``install.md`` says. That of the tests may be outside ``/usr``."""
+PYTHON = f"{PYTHON_PREFIX}/bin/python{PYTHON_VERSION}"
 STAMP_FILE = "installed"
 """Names what is installed in a cached directory. It is missing during an installation."""
 _CACHE = REPOSITORY / "build" / "hosts"
 """Caches the packages and the last disk, because installing them takes a minute."""
 _CHECKOUT_PATHS = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "deploy", "docs", "requirements", "src")
+_CHECKOUT_PATHS += (".python-version",)
 _LOCKS = ("run", "build", "hsm", "storage", "patroni")
 _PIP_CONFIGURATION = "[global]\nno-index = true\nfind-links = /opt/packages\n"
 _INSTALL_RELEASE_SCRIPT = f"""
@@ -64,7 +69,9 @@ def build_current_image(folder: Path) -> Disk:
         if not stamp.exists() or stamp.read_text() != digest:
             stamp.unlink(missing_ok=True)
             download_packages(disk, checkout)
-            run_on_disk(disk, f"{CHECKOUT}/deploy/systemd/install patroni")
+            python = install_from_conda_forge(f"python={PYTHON_VERSION}", PYTHON_PREFIX)
+            subprocess.run(["cp", "--archive", "-T", python, disk.files / PYTHON_PREFIX.lstrip("/")], check=True)
+            run_on_disk(disk, f"ln -sf {PYTHON} /usr/local/bin/\n{CHECKOUT}/deploy/systemd/install patroni")
             stamp.write_text(digest)
         subprocess.run(["cp", "--archive", disk.folder, folder], check=True)
     return Disk(folder)
@@ -81,10 +88,14 @@ def build_release_image(folder: Path, base: Disk, release: str = "*") -> Disk:
 
 def install_newer_postgresql() -> Path:
     """Return a directory with a newer PostgreSQL for ``NEWER_POSTGRESQL``, from conda-forge: Debian has one version."""
-    folder = _CACHE / "postgresql"
+    return install_from_conda_forge(f"postgresql>={int(find_program_directory().parent.name) + 1}", NEWER_POSTGRESQL)
+
+
+def install_from_conda_forge(wanted: str, final_path: str) -> Path:
+    """Return a cached directory with a package, which runs once it is copied to ``final_path``."""
+    folder = _CACHE / Path(final_path).name
     if not (folder / STAMP_FILE).exists():
-        wanted = f"postgresql>={int(find_program_directory().parent.name) + 1}"
-        arguments = (f"--replace={folder}", f"--final-path={NEWER_POSTGRESQL}", wanted)
+        arguments = (f"--replace={folder}", f"--final-path={final_path}", wanted)
         subprocess.run([sys.executable, "-m", "tools.install_conda_packages", *arguments], cwd=REPOSITORY, check=True)
         (folder / STAMP_FILE).write_text(wanted)
     return folder
