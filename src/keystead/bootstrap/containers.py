@@ -12,12 +12,13 @@ from keystead.bootstrap.supervisor.backup_writer import POLL_INTERVAL_SECONDS, w
 from keystead.bootstrap.supervisor.children import KEYSTEAD_COMMAND
 from keystead.host.config.production import CONFIGURATION_DIRECTORY, STATE_DIRECTORY
 from keystead.host.service_names import AUDIT_ARCHIVER_SERVICE
+from keystead.primitives import presence
 
 _ARCHIVER_CONFIGURATION: Final = CONFIGURATION_DIRECTORY / f"{AUDIT_ARCHIVER_SERVICE}.toml"
 
 
 def _become_archiver() -> None:
-    while not _ARCHIVER_CONFIGURATION.exists():
+    while not presence.exists(_ARCHIVER_CONFIGURATION):
         time.sleep(POLL_INTERVAL_SECONDS)
     command = [*KEYSTEAD_COMMAND, "serve", AUDIT_ARCHIVER_SERVICE, "--config", str(_ARCHIVER_CONFIGURATION)]
     os.execv(command[0], command)  # noqa: S606 - a fixed command

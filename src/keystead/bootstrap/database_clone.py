@@ -17,6 +17,7 @@ from typing import Final
 
 from keystead.bootstrap.runtime.process import ServiceLog
 from keystead.host.system import HostClock, fsync_directory
+from keystead.primitives import presence
 from keystead.services.database import files, former_data
 
 RETRY_INTERVAL_SECONDS: Final = 5.0
@@ -32,7 +33,7 @@ def clone_data_directory(data: Path, programs: Path, connection: str) -> int:
     clock = HostClock()
     log = ServiceLog("database", clock)
     folder, incoming = data.with_name(files.OLD_DATA_DIRECTORY), data.with_name(f"{data.name}.new")
-    if data.exists():
+    if presence.exists(data):
         _move_data_directory_aside(
             data, folder / former_data.format_old_data_directory_name(clock.now()), programs, log
         )
@@ -87,7 +88,7 @@ def _trim_write_ahead_log(data: Path, programs: Path) -> None:
 
     They take up to a gigabyte, and were kept only for standbys.
     """
-    if (data / "backup_label").exists():  # then recovery begins earlier
+    if presence.exists(data / "backup_label"):  # then recovery begins earlier
         return
     control = subprocess.check_output([programs / "pg_controldata", data], env={"LC_ALL": "C"}, text=True)  # noqa: S603
     if found := _REDO_WAL_FILE_PATTERN.search(control):

@@ -28,6 +28,7 @@ from keystead.host.config.toml_io import dump, load
 from keystead.host.listener import bind_listener
 from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
@@ -169,7 +170,7 @@ class PeerHostList:
     def reload(self) -> LinkConfiguration:
         """Update the host list file if the hosts have changed, and return the configuration including those hosts."""
         configuration = load(self._config, LinkConfiguration)
-        if configuration.hosts and Path(configuration.hosts).exists():
+        if configuration.hosts and presence.exists(Path(configuration.hosts)):
             self._update_list_file(configuration, load(Path(configuration.hosts), other_hosts.PeerHostAddresses))
         return other_hosts.load_config_with_peer_addresses(self._config, LinkConfiguration)
 

@@ -28,6 +28,7 @@ from keystead.persistence.engines import engine
 from keystead.persistence.engines.database_copy import copy_database
 from keystead.persistence.history.journal_copy import JOURNAL_DIRECTORY
 from keystead.persistence.locking.lease import find_running_holders
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.unix import UnixNetwork, is_listening
@@ -111,7 +112,7 @@ def _keep_old_files(domain: Path, own: Path, repository: str) -> None:
     (copy / DOMAIN_DIRECTORY).mkdir(parents=True)
     if not engine.is_postgresql_url(repository):
         copy_database(repository, copy / SQLITE_FILE)
-    if (own / JOURNAL_DIRECTORY).exists():
+    if presence.exists(own / JOURNAL_DIRECTORY):
         shutil.copytree(own / JOURNAL_DIRECTORY, copy / COORDINATOR_SERVICE / JOURNAL_DIRECTORY)
     with suppress(FileNotFoundError):
         shutil.copy(domain / domain_directory.DATA_FORMAT_LEVEL_FILE, copy / DOMAIN_DIRECTORY)
@@ -124,9 +125,9 @@ def _keep_old_files(domain: Path, own: Path, repository: str) -> None:
 
 def _delete_kept_files(own: Path) -> None:
     kept, incomplete = own / MIGRATION_COPY_DIRECTORY, own / _INCOMPLETE_DIRECTORY
-    if incomplete.exists():
+    if presence.exists(incomplete):
         shutil.rmtree(incomplete)
-    if kept.exists():
+    if presence.exists(kept):
         sync_with_parent(kept.rename(incomplete))
         shutil.rmtree(incomplete)
 
@@ -136,7 +137,7 @@ async def delete_kept_files_when_obsolete(own: Path, database: Database) -> None
     kept = own / MIGRATION_COPY_DIRECTORY
     while True:
         with suppress(RepositoryError, OSError):  # tried again
-            if not kept.exists() or await _is_obsolete(kept, database):
+            if not presence.exists(kept) or await _is_obsolete(kept, database):
                 return await asyncio.to_thread(_delete_kept_files, own)
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)
 
@@ -146,7 +147,7 @@ async def _is_obsolete(kept: Path, database: Database) -> bool:
     migrated = int((await asyncio.to_thread(kept.stat)).st_mtime * 1000)
     if await database.fetch(_SELECT_PROVED_BACKUPS, (migrated, HostClock().now())):
         return True
-    if not (kept / SQLITE_FILE).exists():
+    if not presence.exists(kept / SQLITE_FILE):
         return False
     async with engine.open_database_context(str(kept / SQLITE_FILE)) as old:
         then, now = [await each.fetch(_SELECT_DROPS, (RotationStage.DROPPED,)) for each in (old, database)]

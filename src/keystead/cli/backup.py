@@ -14,6 +14,7 @@ from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import is_output_a_terminal
 from keystead.output.printing import TerminalDialog, print_result
 from keystead.output.result import Result
+from keystead.primitives import presence
 
 if TYPE_CHECKING:
     from keystead.admin.backup.restore.adoption import Survivor
@@ -462,7 +463,9 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         from keystead.admin.backup.pods.restore import Destination, restore_into_namespace
 
         url = database or next(iter(adopt_database or ()), None)
-        is_restored = archive is not None and archive.is_dir() and not any((survivor, until, changes_from, backup_path))
+        is_restored = (
+            archive is not None and presence.is_dir(archive) and not any((survivor, until, changes_from, backup_path))
+        )
         origin = archive if is_restored else restore_into
         if origin is None or url is None or recovery_key is None:
             raise UsageError(
@@ -477,7 +480,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         raise UsageError("--database is for a restore with --namespace", "omit it here, and give it to keystead init")
     if restore_into is not None:
         _finish(restore_into(data), as_json=as_json)
-    if archive is not None and archive.is_dir():
+    if archive is not None and presence.is_dir(archive):
         raise UsageError(f"{archive} is a directory, not a backup file", "for a target, use --from with --recovery-key")
     if archive is None or recovery_key is not None or backup_path:
         raise UsageError(

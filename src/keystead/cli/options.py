@@ -14,6 +14,7 @@ from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.directory_stamp import require_stamp
 from keystead.host.state_volume import require_state_volume
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 
 DEFAULT_REQUEST_LIFETIME: Final = "7d"
 _ACCESS_COMMANDS: Final = ("access", "kmip", "principal", "signer")
@@ -65,11 +66,11 @@ def _choose_data_directory(context: typer.Context, command: str, data: Path) -> 
         shell_selection.check_redirection(command, selected)
         return selected
     _require_named_or_own(context, data)
-    # Path.exists would raise if this user may not search the working directory, as after runuser in root's home.
+    # presence.exists would raise if this user may not search the working directory, as after runuser in root's home.
     exists = os.path.exists(data)  # noqa: PTH110
     if data == STATE_DIRECTORY or not (is_explicit or exists):
         require_state_volume()
-    if is_explicit or not (STATE_DIRECTORY / INSTALLATION_FILE).exists():
+    if is_explicit or not presence.exists(STATE_DIRECTORY / INSTALLATION_FILE):
         return data
     if not exists:
         return STATE_DIRECTORY

@@ -9,6 +9,7 @@ import typer
 from keystead.cli import issuer
 from keystead.cli.options import DataOption, JsonOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.primitives import presence
 
 DEFAULT_SESSION_SECONDS: Final = 3_600
 
@@ -313,6 +314,6 @@ def reinstate_principals(
 
     name = str(source)
     is_name = name.startswith(("arn:", "user/", "role/")) or "/" not in name
-    if unique_id is not None or (is_name and not source.is_dir()):
+    if unique_id is not None or (is_name and not presence.is_dir(source)):
         raise typer.Exit(reinstate_principal(data, name, unique_id, as_json=as_json))
     raise typer.Exit(restore_identity_store(data, source, yes=yes, as_json=as_json))

@@ -20,6 +20,7 @@ from keystead.cli.options import (
 from keystead.cli.rotation import OptionalViaOption, choose_host
 from keystead.errors import NotFoundError, UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.primitives import presence
 
 app = typer.Typer(name="shred", help="Make erasures final, and verify their receipts.", no_args_is_help=True)
 
@@ -132,7 +133,7 @@ def verify(  # noqa: PLR0913, options of a command
 
     if (note or statement_format) and statement is None:
         raise UsageError("--note and --format need --statement", "add --statement FILE")
-    if not receipt.exists():
+    if not presence.exists(receipt):
         raise NotFoundError(f"cannot read {receipt}: there is no such file", "check the path")
     needs_installation = statement or domain_directory or is_data_option_typed(context)
     if not needs_installation and is_statement_file(receipt):
@@ -152,7 +153,7 @@ def verify(  # noqa: PLR0913, options of a command
     from keystead.admin.erasure.claims import find_claims
 
     data = resolve_data_directory(context, data)
-    if not (needs_installation or data.exists()):
+    if not (needs_installation or presence.exists(data)):
         raise NotFoundError(
             f"{receipt} is not a statement, and there is no Keystead installation in {data}",
             "ask the operators for a statement; a receipt needs --data, or --domain-directory and --domain",

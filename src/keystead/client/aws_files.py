@@ -8,6 +8,7 @@ from pathlib import Path
 from keystead.client.streams import read_file
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError
+from keystead.primitives import presence
 
 
 def locate_config_file() -> Path:
@@ -22,7 +23,7 @@ def locate_credentials_file() -> Path:
 
 def read_settings(path: Path) -> str:
     """Return the text of such a file; empty if it does not exist. Raises OperatorError."""
-    content = read_file(path) if path.exists() else b""
+    content = read_file(path) if presence.exists(path) else b""
     encoding = _get_encoding()
     try:
         return decode_text(content) if encoding == "UTF-8" else content.decode(encoding)

@@ -68,7 +68,7 @@ Action = Callable[[InputFile], tuple[str, FileResult]]
 
 def is_directory(path: str) -> bool:
     """Return whether an argument names a directory. Never raises."""
-    return path != streams.STANDARD_STREAM_ARGUMENT and os.path.isdir(path)  # noqa: PTH112 - Path.is_dir can raise
+    return path != streams.STANDARD_STREAM_ARGUMENT and os.path.isdir(path)  # noqa: PTH112 - never raises
 
 
 def find_single_file(paths: Sequence[str]) -> str | None:

@@ -18,6 +18,7 @@ from keystead.host.advice import format_remote_command
 from keystead.host.terminal import ExitStatus, print_json, print_lines
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_time
+from keystead.primitives import presence
 
 _DOMAIN_ID_HEX_DIGITS: Final = 64
 _MAX_TEXT_BYTES: Final = 65_536
@@ -105,7 +106,7 @@ def parse_domain_id(digits: str) -> DomainId:
 
 def is_statement_file(path: Path) -> bool:
     """Return whether a file is meant as a statement. A pipe can be read only once, and counts as a receipt."""
-    if not path.is_file():
+    if not presence.is_file(path):
         return False
     with path.open("rb") as file:
         return statements.is_statement(decode_text(file.read(_MAX_TEXT_BYTES), "replace").encode())

@@ -25,6 +25,7 @@ from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import create_output_file
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.primitives import presence
 
 _MAX_RAW_MESSAGE_BYTES: Final = 4096
 """The limit of the KMS API for a message that is not a digest."""
@@ -138,7 +139,7 @@ def sign_file(connection: ConnectionOptions, name: str, output: str | None, opti
     output = output or _name_signature(name)
     if options.as_json and streams.is_standard_output(output):
         raise errors.UsageError("with --json, the signature cannot also go to standard output", "name a file")
-    if Path(output).exists() and Path(name).exists() and Path(output).samefile(name):
+    if presence.exists(Path(output)) and presence.exists(Path(name)) and Path(output).samefile(name):
         raise errors.UsageError(f"the signature would replace {name}", "name another file with --output")
     with (
         streams.open_source(name) as source,

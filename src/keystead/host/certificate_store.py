@@ -20,6 +20,7 @@ from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
 from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 from keystead.primitives.server_certificates import KeyPair, find_anchor, list_fingerprints, merge_certificates
 
@@ -144,7 +145,7 @@ def adopt_certificates(root: Path, certificates: Certificates) -> None:
     """Store the pairs that services get when they are set up, and write trust files that cover them."""
     pairs = [*certificates.pairs.values(), *certificates.upcoming.values()]
     state = _locate(root, production.STATE_DIRECTORY)
-    if pairs or (state / STORE_FILE).exists():
+    if pairs or presence.exists(state / STORE_FILE):
         content = msgspec.json.encode(replace(certificates, trust=Trust()))
         HostDisk(state).write(STORE_FILE, content)
     write_trust(root, certificates.trust.merge(Trust(b"".join(find_anchor(pair.chain) for pair in pairs))))

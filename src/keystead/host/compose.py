@@ -15,6 +15,7 @@ from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.layout import LayoutName, find_compose_directory, format_compose_command
 from keystead.host.run_record import locate_run_record, read_run_record
 from keystead.host.safe_paths import read_regular_file
+from keystead.primitives import presence
 
 MOUNTS_VARIABLE: Final = "KEYSTEAD_MOUNTS"
 BUCKET_NETWORK_VARIABLE: Final = "KEYSTEAD_BUCKET_NETWORK"
@@ -68,7 +69,7 @@ def require_network() -> None:
 
 def _format_change(name: str, value: str) -> str:
     assignment = format_assignment(name, value)
-    if not (STATE_DIRECTORY / INSTALLATION_FILE).exists():  # before a restore, a start would create a new domain
+    if not presence.exists(STATE_DIRECTORY / INSTALLATION_FILE):  # before a restore, a start would create a new domain
         return assignment
     return f"{assignment} && {format_compose_command('up', '--detach', '--wait')}"
 

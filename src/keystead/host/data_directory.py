@@ -24,6 +24,7 @@ from keystead.host.safe_paths import require_own_directory
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.host.volumes import require_mounted
 from keystead.identifiers import PARTITION, is_account_id, is_region
+from keystead.primitives import presence
 
 with suppress(ImportError):  # Windows has none, but loads this module for the help texts of commands
     import fcntl
@@ -147,7 +148,7 @@ def read_host_installations(data: Path) -> dict[Path, Installation]:
 def find_shared_services_directory(data: Path) -> Path:
     """Return the data directory with the services that all regions share, such as the authentication service."""
     main = find_main_data_directory(data.resolve())
-    return main if main != data.resolve() and (main / INSTALLATION_FILE).exists() else data
+    return main if main != data.resolve() and presence.exists(main / INSTALLATION_FILE) else data
 
 
 def locate_repository(data: Path) -> str:
@@ -191,7 +192,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         try:
             self.path.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
             require_own_directory(self.path)
-            if not (self.path / INSTALLATION_FILE).exists():
+            if not presence.exists(self.path / INSTALLATION_FILE):
                 self._list_files_left_by_interrupted_setup()
             self.path.chmod(_DIRECTORY_MODE)
         except OSError as error:
@@ -229,7 +230,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         Raises ForbiddenError if a newer version has used the directory.
         """
         path = self.path / INSTALLATION_FILE
-        record = load(path, Installation) if path.exists() else None
+        record = load(path, Installation) if presence.exists(path) else None
         if record is not None and record.format_level > MAX_SUPPORTED_FORMAT_LEVEL:
             raise ForbiddenError(
                 f"a newer version of keystead has used {self.path}",
@@ -239,7 +240,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
 
     def list_additional_regions(self) -> tuple[str, ...]:
         """Return the additional regions that are fully initialized, sorted by name."""
-        directories = (DataDirectory(path) for path in sorted((self.path / REGIONS_DIRECTORY).glob("*")))
+        directories = (DataDirectory(path) for path in sorted(presence.glob(self.path / REGIONS_DIRECTORY, "*")))
         return tuple(entry.path.name for entry in directories if entry.read_installation() is not None)
 
     def check_new_regions(self, regions: Iterable[str]) -> None:
@@ -251,7 +252,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         known = {*self.list_additional_regions(), *([] if record is None else [record.region])}
         for region in regions:
             marker = self.path / f"{_REGION_MARKER_PREFIX}{region}"
-            if region not in known and marker.exists():
+            if region not in known and presence.exists(marker):
                 raise ForbiddenError(
                     f"the region {region} has existed, but its data is missing from "
                     f"{self.path / REGIONS_DIRECTORY / region}, so it would start without its keys",
@@ -267,7 +268,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
     def remember_regions(self) -> None:
         """Durably record the names of the additional regions outside their directories, which can go missing."""
         for region in self.list_additional_regions():
-            if not (self.path / (marker := f"{_REGION_MARKER_PREFIX}{region}")).exists():
+            if not presence.exists(self.path / (marker := f"{_REGION_MARKER_PREFIX}{region}")):
                 HostDisk(self.path).write(marker, b"")
 
     def begin_initialization(self) -> None:
@@ -282,7 +283,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         fsync_directory(self.path)
         for name in sorted(remainder - {_INITIALIZATION_IN_PROGRESS_FILE}):
             path = self.path / name
-            if path.is_dir():
+            if presence.is_dir(path):
                 shutil.rmtree(path)
             else:
                 path.unlink()

@@ -86,7 +86,7 @@ def _is_unused(data: Path) -> bool:
         names = (_LOCK_FILE, GIT_IGNORE_FILE)
         return all(path.name in names and _is_own_file(path.lstat()) for path in data.iterdir())
     except OSError:
-        # Path.is_dir would raise if this user may not search the working directory.
+        # presence.is_dir would raise if this user may not search the working directory.
         return not os.path.isdir(data)  # noqa: PTH112
 
 

@@ -24,6 +24,7 @@ from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, STO
 from keystead.host.small_files import read_certificate_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 from keystead.primitives.tls import create_client_context
 
 CHOSEN_ACCESS_KEY_VARIABLE: Final = "KEYSTEAD_DEV_ACCESS_KEY"
@@ -105,9 +106,10 @@ def _compute_stamp(data: Path) -> bytes:
 
 def is_production_directory(data: Path) -> bool:
     """Return whether systemd or a container runtime runs the services of a data directory."""
-    return (data / RUN_DIRECTORY / _ENDPOINT_FILE).exists() and read_endpoint_file(
-        data
-    ).isolation == SEPARATE_USERS_ISOLATION
+    return (
+        presence.exists(data / RUN_DIRECTORY / _ENDPOINT_FILE)
+        and read_endpoint_file(data).isolation == SEPARATE_USERS_ISOLATION
+    )
 
 
 def reject_production_data_directory(data: Path) -> None:
@@ -145,10 +147,10 @@ def derive_from_configuration(recorded: Endpoint, directory: Path) -> Endpoint:
     front_end = toml_io.load(directory / f"{FRONT_END_SERVICE}.toml", schema.CryptographyConfiguration)
     url = _derive_url(FRONT_END_SERVICE, front_end, recorded.url, root)
     storage = identity = ""
-    if (file := directory / f"{STORAGE_SERVICE}.toml").exists():
+    if presence.exists(file := directory / f"{STORAGE_SERVICE}.toml"):
         storage_server = toml_io.load(file, schema.StorageConfiguration)
         storage = _derive_url(STORAGE_SERVICE, storage_server, recorded.storage or url, root)
-    if (file := directory / f"{IDENTITY_SERVICE}.toml").exists() and not compose.is_unused(IDENTITY_SERVICE):
+    if presence.exists(file := directory / f"{IDENTITY_SERVICE}.toml") and not compose.is_unused(IDENTITY_SERVICE):
         identity_server = toml_io.load(file, schema.IdentityConfiguration)
         identity = _derive_url(IDENTITY_SERVICE, identity_server, recorded.identity or url, root)
     ca_bundle = _choose_trust_file(directory, root / front_end.tls_cert.lstrip("/")) if front_end.tls_cert else ""
@@ -238,7 +240,9 @@ def read_credentials(data: Path) -> RootCredentials | None:
     That is the case if the data comes from a production host, where only the identity store has the key.
     """
     return (
-        _read_json_file(data / CREDENTIALS_FILE, data, RootCredentials) if (data / CREDENTIALS_FILE).exists() else None
+        _read_json_file(data / CREDENTIALS_FILE, data, RootCredentials)
+        if presence.exists(data / CREDENTIALS_FILE)
+        else None
     )
 
 
@@ -255,7 +259,7 @@ def read_chosen_credentials() -> RootCredentials | None:
 
 def should_store_credentials(data: Path) -> bool:
     """Return whether the root user's access key should be saved in ``data``. Only ``keystead up`` saves that key."""
-    return (data / CREDENTIALS_FILE).exists() or is_development_data_directory(data)
+    return presence.exists(data / CREDENTIALS_FILE) or is_development_data_directory(data)
 
 
 def format_hint_to_add_identity_service(data: Path) -> str:
@@ -323,7 +327,7 @@ def _read_json_file[T: msgspec.Struct](path: Path, data: Path, kind: type[T]) ->
             else "restore the file from a backup",
         ) from None
     except FileNotFoundError, NotADirectoryError:
-        if (data / INSTALLATION_FILE).exists():
+        if presence.exists(data / INSTALLATION_FILE):
             raise NotFoundError(
                 f"the installation in {data} has not been started here yet",
                 f"start it with {format_command('up')}; for production, see keystead init --help",

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.errors import NotFoundError
+from keystead.primitives import presence
 
 _PACKAGE_DIRECTORY: Final = Path(__file__).parents[1]
 _PAGE_PATTERN: Final = re.compile(r"\bdocs/[a-z0-9/-]+\.md\b")
@@ -47,4 +48,4 @@ def _locate_manual() -> Path:
 
 
 def _is_manual_packaged() -> bool:
-    return (_PACKAGE_DIRECTORY / "docs").is_dir()
+    return presence.is_dir(_PACKAGE_DIRECTORY / "docs")

@@ -39,6 +39,7 @@ from keystead.host.seaweedfs_volumes import trim_interrupted_writes
 from keystead.host.small_files import read_small_file
 from keystead.host.synchronous_files import are_writes_synchronous, enable_synchronous_writes
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 from keystead.primitives.server_certificates import create_server_certificate
 
 LOG_FILE: Final = LOG_DIRECTORY / f"{OBJECT_STORE_DIRECTORY.name}.log"
@@ -99,7 +100,7 @@ def find_seaweedfs_executable() -> Path:
     Raises NotFoundError, with the installation command, if it is missing.
     """
     found = Path(sysconfig.get_path("scripts")) / "weed"
-    require_packages(is_complete=found.is_file())
+    require_packages(is_complete=presence.is_file(found))
     return found
 
 

@@ -7,14 +7,16 @@ import shlex
 import sys
 from pathlib import Path
 
+from keystead.primitives import presence
+
 
 def format_install_command(extra: str, *packages: str) -> str:
     """Return the command that installs a group of optional dependencies (an extra) into this Python environment."""
     environment = Path(sys.prefix)
-    if (environment / "pipx_metadata.json").is_file():
+    if presence.is_file(environment / "pipx_metadata.json"):
         return shlex.join(("pipx", "inject", environment.name, *packages))
     lock = environment.parent / "requirements" / f"{extra}.lock"  # exists in a checkout of the source
-    requirements = ("--require-hashes", "-r", str(lock)) if lock.is_file() else packages
+    requirements = ("--require-hashes", "-r", str(lock)) if presence.is_file(lock) else packages
     if _is_created_by_uv(environment):  # such an environment has no pip
         return shlex.join(("uv", "pip", "install", "--python", sys.executable, *requirements))
     return shlex.join((sys.executable, "-P", "-m", "pip", "install", *requirements))
@@ -22,4 +24,4 @@ def format_install_command(extra: str, *packages: str) -> str:
 
 def _is_created_by_uv(environment: Path) -> bool:
     settings = environment / "pyvenv.cfg"
-    return settings.is_file() and any(line.startswith(b"uv = ") for line in settings.read_bytes().splitlines())
+    return presence.is_file(settings) and any(line.startswith(b"uv = ") for line in settings.read_bytes().splitlines())

@@ -11,6 +11,7 @@ from typing import BinaryIO, Final
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.stop_signals import exit_on_signals, postpone_signals
 from keystead.host.syncing import sync_descriptor, sync_path
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 
 BINARY_FLAG: Final[int] = getattr(os, "O_BINARY", 0)
@@ -47,11 +48,11 @@ def create_output_file(
     """
     if not overwrite:
         require_unused_path(path, advice)
-    elif path.exists() and not path.is_file():
+    elif presence.exists(path) and not presence.is_file(path):
         raise ForbiddenError(f"{path} is not a regular file", "name a file to write")
     place = path if directory is None else _OPEN_FILES_DIRECTORY / str(directory) / path.name
     try:
-        replaced = place.stat() if overwrite and place.exists() else None
+        replaced = place.stat() if overwrite and presence.exists(place) else None
         with exit_on_signals(), _reserve_temporary_name(place) as temporary:
             with open(_open_temporary_file(temporary, mode), "wb") as file:
                 if replaced is not None:
@@ -59,7 +60,7 @@ def create_output_file(
                 yield file
                 file.flush()
                 sync_descriptor(file.fileno())
-                if not temporary.exists():
+                if not presence.exists(temporary):
                     # Python calls linkat(2), which follows the /proc link, only if it gets a directory descriptor. The
                     # descriptor itself is ignored, because the path is absolute.
                     os.link(_OPEN_FILES_DIRECTORY / str(file.fileno()), temporary, src_dir_fd=file.fileno())
@@ -76,7 +77,7 @@ def create_output_file(
 
 def create_output_directory(path: Path) -> None:
     """Durably create a directory and its parents for this user alone, unless they exist; raises OSError."""
-    if not path.is_dir() and path != path.parent:
+    if not presence.is_dir(path) and path != path.parent:
         create_output_directory(path.parent)
         path.mkdir(_PRIVATE_DIRECTORY_MODE, exist_ok=True)
         _sync_parent(path)
@@ -158,7 +159,7 @@ def _open_temporary_file(temporary: Path, mode: int) -> int:
     Only Linux has such files, and not on NFS or FAT. Elsewhere, create the file ``temporary`` instead.
     """
     unnamed = getattr(os, "O_TMPFILE", None)
-    if unnamed and _OPEN_FILES_DIRECTORY.is_dir():
+    if unnamed and presence.is_dir(_OPEN_FILES_DIRECTORY):
         with suppress(OSError):
             return os.open(temporary.parent, unnamed | os.O_WRONLY, mode)
     return os.open(temporary, os.O_CREAT | os.O_EXCL | os.O_WRONLY | BINARY_FLAG, mode)

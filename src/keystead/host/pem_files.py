@@ -10,6 +10,7 @@ from typing import Final
 
 from keystead.core.key_text import normalize_key
 from keystead.host.small_files import read_small_file
+from keystead.primitives import presence
 from keystead.primitives.memory_files import create_memory_file
 
 HAS_MEMORY_FILES: Final = sys.platform == "linux"
@@ -37,7 +38,7 @@ def open_pem_file(path: Path | str, label: str = "CERTIFICATE") -> Iterator[str]
     """Yield the name of the file itself, or of a repaired copy; raises OSError."""
     content = read_small_file(path)
     pem = normalize_key(content, label)
-    if pem == content and Path(path).is_file():
+    if pem == content and presence.is_file(Path(path)):
         yield str(path)
     elif HAS_MEMORY_FILES:
         with open_memory_file(pem) as descriptor:

@@ -13,6 +13,7 @@ from keystead.host.advice import get_layout
 from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE, LOST_AND_FOUND_DIRECTORY
 from keystead.host.safe_paths import write_new_file
+from keystead.primitives import presence
 
 MARKER_FILE: Final = "restore-unfinished"
 _STAGING_PATH_PARTS: Final = (production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY).parts[1:]
@@ -21,11 +22,13 @@ _STAGING_PATH_PARTS: Final = (production.STATE_DIRECTORY / production.INSTALL_ST
 
 def find_work_directory(data: Path) -> Path:
     """Return the existing directory in which a restore prepares ``data``: a parent, unless it cannot replace it."""
-    if (data / LOST_AND_FOUND_DIRECTORY).exists():
+    if presence.exists(data / LOST_AND_FOUND_DIRECTORY):
         return data
-    if data.is_dir() and (data.is_symlink() or _is_mount_point(data) or not os.access(data.parent, os.W_OK)):
+    if presence.is_dir(data) and (
+        presence.is_symlink(data) or _is_mount_point(data) or not os.access(data.parent, os.W_OK)
+    ):
         return data
-    return next(parent for parent in data.parents if parent.is_dir())
+    return next(parent for parent in data.parents if presence.is_dir(parent))
 
 
 def _is_mount_point(directory: Path) -> bool:
@@ -40,8 +43,8 @@ def mark_restore_begun(data: Path) -> None:
     """Leave the marker, unless there is an installation already."""
     data = data.resolve()
     with suppress(OSError):  # the restore itself reports a directory that it cannot write
-        if (data / INSTALLATION_FILE).exists() or (
-            is_staging_directory(data) and (data.parent / INSTALLATION_FILE).exists()
+        if presence.exists(data / INSTALLATION_FILE) or (
+            is_staging_directory(data) and presence.exists(data.parent / INSTALLATION_FILE)
         ):
             return
         data.parent.mkdir(parents=True, exist_ok=True)
@@ -52,15 +55,15 @@ def mark_restore_begun(data: Path) -> None:
 
 def remove_restore_marker(data: Path) -> None:
     """Remove the marker of a directory, if there is one."""
-    for marker in filter(Path.exists, _list_markers(data.resolve())):
+    for marker in filter(presence.exists, _list_markers(data.resolve())):
         marker.unlink()
 
 
 def require_no_unfinished_restore(data: Path) -> None:
     """Raise ForbiddenError if the last restore into a directory has not succeeded, and it has no installation."""
-    # Path.exists would raise for a directory that this user may not search, which the caller reports.
+    # presence.exists would raise for a directory that this user may not search, which the caller reports.
     markers = list(filter(os.path.exists, _list_markers(data.resolve())))
-    if markers and not (data / INSTALLATION_FILE).exists():
+    if markers and not presence.exists(data / INSTALLATION_FILE):
         removal = get_layout().format_removal(*markers)
         raise ForbiddenError(
             f"the restore into {data} did not succeed, so this host would get a new domain without your keys",

@@ -18,6 +18,7 @@ import msgspec
 from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host.small_files import read_small_stream
 from keystead.host.syncing import sync_with_parent
+from keystead.primitives import presence
 
 EXCLUSIVE_CREATE_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 """Flags that create a new file, and never follow a symbolic link."""
@@ -133,7 +134,7 @@ def require_trusted_link(path: Path) -> None:
 
     Such a link could trick a command that runs as root into using a file that only root may access.
     """
-    if path.is_symlink():
+    if presence.is_symlink(path):
         _require_trusted_symlink_owner(path, path.lstat())
 
 

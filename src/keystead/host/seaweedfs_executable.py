@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 
 from keystead.errors import ForbiddenError, NotFoundError, UsageError
+from keystead.primitives import presence
 
 TESTED_VERSION: Final = (4, 48)
 MIN_VERSION: Final = (4, 18)
@@ -73,7 +74,7 @@ def inspect_build(path: Path) -> SeaweedFsBuild:
 
 def require_compatible_volumes(build: SeaweedFsBuild, directory: Path) -> None:
     """Raise ForbiddenError if this SeaweedFS build cannot read the index format of the volumes in ``directory``."""
-    for file in directory.glob("*.vif"):
+    for file in presence.glob(directory, "*.vif"):
         try:
             offset_bytes = msgspec.json.decode(file.read_bytes(), type=_VolumeInfo).bytes_offset
         except OSError, msgspec.DecodeError:

@@ -10,6 +10,8 @@ import struct
 from pathlib import Path
 from typing import IO, Final
 
+from keystead.primitives import presence
+
 _FORMAT_VERSION: Final = b"\x03"
 """The first byte of the volumes whose layout is known here."""
 _RECORD_HEADER_STRUCT: Final = struct.Struct(">4xQi")
@@ -27,9 +29,11 @@ def trim_interrupted_writes(directory: Path, offset_bytes: int) -> None:
 
     No program may be using the volumes. Raises OSError.
     """
-    for volume in directory.glob("*.dat"):
+    for volume in presence.glob(directory, "*.dat"):
         index = volume.with_suffix(".idx")
-        if index.exists() and not any(volume.with_suffix(suffix).exists() for suffix in _COMPACTION_SUFFIXES):
+        if presence.exists(index) and not any(
+            presence.exists(volume.with_suffix(suffix)) for suffix in _COMPACTION_SUFFIXES
+        ):
             with volume.open("r+b") as data, index.open("rb") as entries:
                 _trim_volume(data, entries, _INDEX_ENTRY_FORMATS[offset_bytes])
 

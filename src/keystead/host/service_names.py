@@ -18,6 +18,7 @@ from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import RUN_DIRECTORY, RegionDirectory
 from keystead.host.run_record import locate_run_record
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 
 DEFAULT_MODULE_NAMES: Final = ("module-1", "module-2")
 """The modules of a data directory that has no module list file."""
@@ -66,7 +67,7 @@ def format_socket_address(name: str) -> str:
 def list_run_records(directory: Path) -> dict[str, Path]:
     """Return the run record of each service that ``keystead up`` has started in a region's directory."""
     pattern = locate_run_record(format_monitoring_address("*"))
-    return {file.name.partition(".")[0]: file for file in sorted(directory.glob(str(pattern)))}
+    return {file.name.partition(".")[0]: file for file in sorted(presence.glob(directory, str(pattern)))}
 
 
 def format_monitoring_address(name: str) -> str:
@@ -102,7 +103,7 @@ def read_hsm_configuration(file: Path) -> schema.HardwareSecurityModule:
         device, library=str(directory / device.library), pin_file=str(directory / device.pin_file)
     )
     for path in (resolved.library, resolved.pin_file):
-        if not Path(path).is_file():
+        if not presence.is_file(Path(path)):
             raise NotFoundError(f"there is no file {path}", f"correct this path in the HSM configuration file {file}")
     return resolved
 
@@ -114,9 +115,9 @@ def write_hsm_configuration(module: Path, device: schema.HardwareSecurityModule)
 
 def detect_root_slot(module: Path) -> Literal["file", "memory", "pkcs11"]:
     """Return where a module stores the root secret that encrypts its state file. This never changes for a module."""
-    if (module / HSM_CONFIG_FILE).exists():
+    if presence.exists(module / HSM_CONFIG_FILE):
         return "pkcs11"
-    return "memory" if (module / ROOT_SECRET_ID_FILE).exists() else "file"
+    return "memory" if presence.exists(module / ROOT_SECRET_ID_FILE) else "file"
 
 
 def locate_operator_key(name: str) -> Path:
@@ -139,7 +140,7 @@ def read_module_list(data: Path) -> tuple[str, ...]:
     If that file does not exist, returns ``DEFAULT_MODULE_NAMES``.
     """
     path = data / MODULE_LIST_FILE
-    if not path.exists():
+    if not presence.exists(path):
         return DEFAULT_MODULE_NAMES
     names = tuple(load(path, SecurityModuleNames).names)
     if len(set(names)) < len(names) or any(_MODULE_NAME_PATTERN.fullmatch(name) is None for name in names):

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.host.data_directory import DOMAIN_DIRECTORY
+from keystead.primitives import presence
 
 _SECONDS_PER_HISTORY_MIB: Final = 10.0
 """One service needs about a quarter of a second. A dozen of them may have to share one busy core."""
@@ -15,7 +16,7 @@ def extend_startup_timeout(seconds: float, *data_directories: Path) -> float:
     """Return a timeout for a new installation plus the time for the histories in these directories."""
     history_bytes = 0
     for data in data_directories:
-        for file in (data / DOMAIN_DIRECTORY).glob("*"):
+        for file in presence.glob(data / DOMAIN_DIRECTORY, "*"):
             with suppress(OSError):  # pruned just now
                 history_bytes += file.stat().st_size
     return seconds + history_bytes / _BYTES_PER_MIB * _SECONDS_PER_HISTORY_MIB

@@ -8,6 +8,7 @@ from keystead.errors import NotFoundError
 from keystead.host import service_names, volumes
 from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.primitives import presence
 
 _SYSTEMD_TARGET_FILE: Final = Path("/etc/systemd/system/keystead.target")
 
@@ -19,7 +20,7 @@ def require_state_volume(root: Path = Path("/")) -> None:
     configuration = root / production.CONFIGURATION_DIRECTORY.relative_to("/")
     if not os.access(configuration / f"{service_names.FRONT_END_SERVICE}.toml", os.F_OK):
         return
-    if root == Path("/") and not _SYSTEMD_TARGET_FILE.exists():  # a container sees only some of the data
+    if root == Path("/") and not presence.exists(_SYSTEMD_TARGET_FILE):  # a container sees only some of the data
         return
     # systemd creates empty directories for the units, so only files show that the volume is there.
     signs = (

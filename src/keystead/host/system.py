@@ -13,6 +13,7 @@ from keystead.core.ports import Disk, FileUnchanged, LogDiskUsage
 from keystead.errors import NotWrittenDown, OperatorError
 from keystead.host.clock import HostClock as HostClock  # noqa: PLC0414 - services import their adapters from here
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_shared_file, require_trusted_link
+from keystead.primitives import presence
 
 with suppress(ImportError):  # Windows has none, but loads this module for the help texts of commands
     import fcntl
@@ -125,7 +126,7 @@ class HostDisk:
             fsync_directory(self._directory)
 
     def _create_directory(self) -> None:
-        if not self._directory.exists():
+        if not presence.exists(self._directory):
             self._directory.mkdir(mode=_DIRECTORY_MODE, parents=True, exist_ok=True)
             fsync_directory(self._directory.parent)
 
@@ -191,10 +192,10 @@ class HostLog:
         """Return the number of the newest file; 0 if there is none."""
         newest = next(reversed(self._sizes), 0)
         # Another process may have removed the file, and begun others.
-        if not self._locate_file(newest).exists():
+        if not presence.exists(self._locate_file(newest)):
             self._scan_files()
             newest = next(reversed(self._sizes), 0)
-        while self._locate_file(newest + 1).exists():  # another process has begun it
+        while presence.exists(self._locate_file(newest + 1)):  # another process has begun it
             for number in filter(None, (newest, newest + 1)):
                 self._update_cached_file_size(number, self._locate_file(number).stat().st_size)
             newest += 1
@@ -326,7 +327,7 @@ class HostLog:
 
 def _list_log_files(directory: Path) -> dict[int, int]:
     """Map the number of each log file in a directory to the file's size, in order of file number."""
-    sizes = {int(file.stem): file.stat().st_size for file in directory.glob("*.log") if file.stem.isdecimal()}
+    sizes = {int(file.stem): file.stat().st_size for file in presence.glob(directory, "*.log") if file.stem.isdecimal()}
     return dict(sorted(sizes.items()))
 
 

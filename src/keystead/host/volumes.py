@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from keystead.errors import NotFoundError
+from keystead.primitives import presence
 
 _ENCRYPTED_DEVICE_UUID_PREFIXES: Final = ("CRYPT-LUKS", "CRYPT-PLAIN")
 """What cryptsetup puts in front of a mapping's UUID. Its other kinds, such as ``CRYPT-VERITY``, do not encrypt."""
@@ -97,7 +98,7 @@ def _is_on_same_disks(copy: str, original: str, *, system: Path) -> bool:
 
 def _list_disks(device: Path) -> set[str]:
     """Return the disks below a partition, a logical volume or an array in sysfs. Anything else stands for itself."""
-    if lower := list(device.glob("slaves/*")):
+    if lower := list(presence.glob(device, "slaves/*")):
         return {disk for member in lower for disk in _list_disks(member)}
     real = Path(os.path.realpath(device))
     return {real.parent.name if os.path.lexists(real / "partition") else real.name}
@@ -124,7 +125,7 @@ def list_unencrypted(directory: Path, system: Path = Path("/")) -> list[str]:
     """
     mounts = _read_mounts(system)
     if _is_path_encrypted(directory, mounts, system):
-        entries = sorted(entry for entry in directory.glob("*") if entry.is_dir())
+        entries = sorted(entry for entry in presence.glob(directory, "*") if presence.is_dir(entry))
         places = [str(entry) for entry in entries if not _is_path_encrypted(entry, mounts, system)]
     else:
         places = [str(directory)]
@@ -145,7 +146,7 @@ def is_outside_encryption(path: Path, data: Path, system: Path = Path("/")) -> b
     mount = _find_mount(path, mounts)
     if mount is None or mount.file_system in MEMORY_FILE_SYSTEMS or _is_path_encrypted(path, mounts, system):
         return False
-    return data.is_dir() and _is_path_encrypted(data, mounts, system)
+    return presence.is_dir(data) and _is_path_encrypted(data, mounts, system)
 
 
 def is_mounted_under_own_name(path: Path, system: Path = Path("/")) -> bool:
@@ -168,7 +169,9 @@ def _is_path_encrypted(path: Path, mounts: list[_Mount], system: Path) -> bool:
         return _is_device_encrypted(system / "sys/dev/block" / mount.device_number)
     # Btrfs reports no real device number, and can span several devices.
     name = _find_named_device(mount.source, system).name
-    devices = [device for own in system.glob(f"sys/fs/btrfs/*/devices/{name}") for device in own.parent.iterdir()]
+    devices = [
+        device for own in presence.glob(system, f"sys/fs/btrfs/*/devices/{name}") for device in own.parent.iterdir()
+    ]
     return bool(devices) and all(map(_is_device_encrypted, devices))
 
 
@@ -181,7 +184,7 @@ def _is_device_encrypted(device: Path) -> bool:
     uuid = _read_table(device / "dm/uuid")
     if uuid and uuid[0][0].startswith(_ENCRYPTED_DEVICE_UUID_PREFIXES):
         return True
-    lower = list(device.glob("slaves/*"))
+    lower = list(presence.glob(device, "slaves/*"))
     return bool(lower) and all(map(_is_device_encrypted, lower))
 
 

@@ -22,6 +22,7 @@ import msgspec
 
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Listener
 from keystead.errors import OperatorError, PeerUnavailable, UsageError
+from keystead.primitives import presence
 from keystead.transport.acceptor import Acceptor
 from keystead.transport.memory_budget import ConnectionMemory, MemoryBudget
 
@@ -374,7 +375,7 @@ def make_worker_address(address: str, number: int) -> str:
 def list_worker_addresses(address: str) -> list[str]:
     """Return the addresses of all workers that share a configuration, starting with the configured address."""
     found = [address]
-    while parse_socket_path(following := make_worker_address(address, len(found) + 1)).exists():
+    while presence.exists(parse_socket_path(following := make_worker_address(address, len(found) + 1))):
         found.append(following)
     return found
 

@@ -14,6 +14,7 @@ from keystead.core.protocols.proof import ACCESS_KEY_CONTEXT_KEY
 from keystead.core.request_ids import format_request_id
 from keystead.host.data_directory import DataDirectory, read_host_installations
 from keystead.output.formatting import format_time
+from keystead.primitives import presence
 
 _ARN_PATTERN: Final = re.compile(r"arn:aws:\w+:[\w-]*:(?P<account>\d{12}):(?P<resource>.+)")
 _SHOWN_PARAMETERS: Final = ("aliasName", "granteePrincipal", "replicaRegion", "primaryRegion")
@@ -29,7 +30,7 @@ class NamedLineFormatter:
 
     def __init__(self, data: Path) -> None:
         """Use the current names in this data directory, if it has an installation."""
-        installation = DataDirectory(data).read_installation() if data.is_dir() else None
+        installation = DataDirectory(data).read_installation() if presence.is_dir(data) else None
         self._account = "" if installation is None else installation.account_id
         self._key_names = call_at(locate_key_names(data), read_key_names)
         for directory, other in read_host_installations(data).items():

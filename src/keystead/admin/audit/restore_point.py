@@ -16,6 +16,7 @@ from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.data_directory import REGIONS_DIRECTORY
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock, HostDisk
+from keystead.primitives import presence
 
 _FILE: Final = "restore-point.json"
 
@@ -29,7 +30,7 @@ class RestorePoint(msgspec.Struct, frozen=True):
 
 def read_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
     """Return the position that the identity store records for each authentication service; raises OperatorError."""
-    if not (data / AUTHENTICATION_SERVICE).is_dir():
+    if not presence.is_dir(data / AUTHENTICATION_SERVICE):
         return ()
     from keystead.admin.common.identity_store import read_audit_trail_positions  # noqa: PLC0415  # most commands do not need the identity store
 
@@ -38,13 +39,15 @@ def read_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
 
 def record_restore_point(data: Path) -> None:
     """Mark a data directory as just restored; raises OSError."""
-    for module in filter(Path.is_dir, [*data.glob("module-*"), *data.glob(f"{REGIONS_DIRECTORY}/*/module-*")]):
+    for module in filter(
+        presence.is_dir, [*presence.glob(data, "module-*"), *presence.glob(data, f"{REGIONS_DIRECTORY}/*/module-*")]
+    ):
         HostDisk(module).write(RESTORE_TIME_FILE, b"%d" % HostClock().now())
         create_empty_extent(HostDisk(module), AUDIT_DIRECTORY)
     positions: tuple[AuditTrailPosition, ...] = ()
     with suppress(OperatorError):  # an unreadable identity store must not prevent the restore of the keys
         positions = read_trail_positions(data)
-    if (data / AUTHENTICATION_SERVICE).is_dir():
+    if presence.is_dir(data / AUTHENTICATION_SERVICE):
         point = RestorePoint(HostClock().now(), positions)
         HostDisk(data / AUTHENTICATION_SERVICE).write(_FILE, msgspec.json.encode(point))
 

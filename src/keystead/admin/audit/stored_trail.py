@@ -21,6 +21,7 @@ from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, TrailBroken, UnreachableError
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 from keystead.services.archiver.archives import Archive, decompress, format_audit_file_name
 
 _AUDIT_FILE_PATTERN: Final = re.compile(r"([0-9]+)\.log|(0[0-9]{9})\.log\.gz")
@@ -382,7 +383,7 @@ def list_audit_files(directory: Directory | None) -> dict[int, ReadAuditFile]:
 
 
 def _list_file_names(directory: Path) -> dict[int, str]:
-    if not directory.is_dir():
+    if not presence.is_dir(directory):
         return {}
     matches = (_AUDIT_FILE_PATTERN.fullmatch(path.name) for path in directory.iterdir())
     return {int(match[1] or match[2]): match[0] for match in matches if match}

@@ -55,6 +55,7 @@ from keystead.identifiers import is_key_id, parse_arn
 from keystead.output.coverage import Coverage, Unread, report_unfinished
 from keystead.output.formatting import format_command, format_time, parse_time_or_age
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, read_data_format_level
+from keystead.primitives import presence
 from keystead.services.archiver.archives import Archive, list_expected_trail_names
 
 _INTERNAL_OPERATIONS: Final = (
@@ -174,7 +175,7 @@ def _continues_archived_trail(trail: str, archived: AuditFiles, parts: AuditFile
 
 
 def _is_initialized_data_directory(data: Path) -> bool:
-    return data.is_dir() and data_directory.DataDirectory(data).read_installation() is not None
+    return presence.is_dir(data) and data_directory.DataDirectory(data).read_installation() is not None
 
 
 def find_local_trails(data: Path) -> dict[str, Path]:
@@ -187,7 +188,7 @@ def find_local_trails(data: Path) -> dict[str, Path]:
         raise build_missing_installation_error(data)
     names = {
         *service_names.read_module_list(data),
-        *[path.parent.name for path in data.glob(f"*/{AUDIT_DIRECTORY}")],
+        *[path.parent.name for path in presence.glob(data, f"*/{AUDIT_DIRECTORY}")],
     }
     modules = sorted(names, key=lambda name: (len(name), name))
     paths = _find_identity_trails(data, service_names.AUTHENTICATION_SERVICE)
@@ -219,10 +220,10 @@ def _find_other_regions(data: Path) -> dict[str, Path]:
 def _find_identity_trails(data: Path, writer: str) -> dict[str, str]:
     """Return the authentication service's trails below ``data``, one for each operator key that it has had."""
     directory = data / service_names.AUTHENTICATION_SERVICE
-    if not directory.is_dir():
+    if not presence.is_dir(directory):
         return {}
     current = get_current_trail_name(data)
-    former = {path.name for path in directory.glob(f"{schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")} - {current}
+    former = {path.name for path in presence.glob(directory, f"{schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")} - {current}
     names = {writer: current} | {f"{writer}/{name}": name for name in sorted(former)}
     return {shown: f"{directory.name}/{name}" for shown, name in names.items()}
 
@@ -248,7 +249,7 @@ def _list_copied_trails(path: Path) -> list[Path]:
     if list_audit_files(path):
         return [path]
     patterns = [parent + pattern for parent, pattern in product(("", "*/"), _TRAIL_PATTERNS)]
-    return [trail for pattern in patterns for trail in sorted(path.glob(pattern)) if list_audit_files(trail)]
+    return [trail for pattern in patterns for trail in sorted(presence.glob(path, pattern)) if list_audit_files(trail)]
 
 
 class AuditFilterOptions(msgspec.Struct, frozen=True, kw_only=True):

@@ -22,6 +22,7 @@ from keystead.backup.state import copy_mark
 from keystead.host import service_names
 from keystead.host.config import toml_io
 from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, RUN_DIRECTORY, Installation
+from keystead.primitives import presence
 from keystead.transport.unix import parse_socket_path
 
 _FileName: TypeAlias = Annotated[str, msgspec.Meta(pattern=r"^[a-z][a-z0-9-]*\Z")]
@@ -146,7 +147,7 @@ def serve_mirror(pipe: Pipe, data: Path) -> None:
 
 def read_documents(directory: Path) -> dict[str, bytes]:
     """Return the domain's documents, without the other files that a pod keeps on the same volume."""
-    paths = [path for pattern in _DOCUMENT_PATTERNS for path in directory.glob(pattern)]
+    paths = [path for pattern in _DOCUMENT_PATTERNS for path in presence.glob(directory, pattern)]
     documents = {}
     for path in paths:
         with suppress(FileNotFoundError):  # pruned meanwhile

@@ -13,6 +13,7 @@ from keystead.admin.cluster.pipe import Message
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host import endpoint, service_names
 from keystead.host.config import production, schema, toml_io
+from keystead.primitives import presence
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork
 
@@ -35,7 +36,7 @@ class PodFacts(msgspec.Struct, frozen=True):
 
 def collect_pod_facts(role: str) -> PodFacts:
     """Query every process of this pod."""
-    sockets = locate_in_pod(production.RUNTIME_DIRECTORY).glob("*/monitoring")
+    sockets = presence.glob(locate_in_pod(production.RUNTIME_DIRECTORY), "*/monitoring")
     addresses = {path.parent.name: f"unix:{path}" for path in sockets}
     reports = asyncio.run(read_reports_from_processes(UnixNetwork(), addresses))
     if role not in {service_names.FRONT_END_SERVICE, service_names.IDENTITY_SERVICE}:

@@ -16,6 +16,7 @@ from keystead.errors import ForbiddenError
 from keystead.host import service_names, terminal
 from keystead.host.directory_stamp import hide_from_git
 from keystead.host.output_file import create_output_file
+from keystead.primitives import presence
 
 _PRIVATE_KEY_MARKERS: Final = (b"PRIVATE KEY", b"AGE-SECRET-KEY-")
 _LOOKUP_PREFIXES: Final = ("Describe", "List", "GetKeyPolicy", "SearchKeys")
@@ -114,15 +115,15 @@ def _make_absolute(path: str) -> Path:
 
 def _read_files(paths: Sequence[Path], output: Path | None) -> dict[str, bytes | None]:
     """Return the named files, and an empty one for each file that the command must not overwrite."""
-    taken = [path for suffix in _DEFAULT_OUTPUT_SUFFIXES for path in Path.cwd().glob(f"*{suffix}")]
-    if output is not None and output.is_dir():
+    taken = [path for suffix in _DEFAULT_OUTPUT_SUFFIXES for path in presence.glob(Path.cwd(), f"*{suffix}")]
+    if output is not None and presence.is_dir(output):
         taken += [path for path in output.iterdir() if path.suffix in _CLIENT_FILE_SUFFIXES]
     files: dict[str, bytes | None] = dict.fromkeys(map(str, taken), b"")
     for path in paths:
-        if path.parent.is_dir():
+        if presence.is_dir(path.parent):
             files[str(path.parent)] = None
-        if path.exists():
-            files[str(path)] = None if path.is_dir() else _read_public_file(path)
+        if presence.exists(path):
+            files[str(path)] = None if presence.is_dir(path) else _read_public_file(path)
     return files
 
 

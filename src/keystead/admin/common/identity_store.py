@@ -7,6 +7,7 @@ from keystead.core.identities.store import AuditTrailPosition
 from keystead.host import service_names, system
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 
@@ -30,6 +31,6 @@ def read_audit_trail_positions(data: Path) -> tuple[AuditTrailPosition, ...]:
     The result is empty if there is no identity store.
     """
     directory = data / service_names.AUTHENTICATION_SERVICE
-    if not (directory / format_sealed_file_name(IDENTITY_STORE_NAME)).exists():
+    if not presence.exists(directory / format_sealed_file_name(IDENTITY_STORE_NAME)):
         return ()
     return open_identity_store(system.HostDisk(directory)).keys_and_settings.trail

@@ -22,6 +22,7 @@ from keystead.identifiers import (
 )
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.primitives import presence
 
 _NAMES_TIMEOUT_SECONDS: Final = 5
 
@@ -36,7 +37,7 @@ def resolve_key_name(data: Path, key: str) -> str:
     if not key or not alias.startswith(ALIAS_PREFIX) or not is_alias_name(alias):
         return key
     advice = f"use the key's ID or ARN, which {format_command('key', 'list')} shows"
-    installation = DataDirectory(data).read_installation() if data.is_dir() else None
+    installation = DataDirectory(data).read_installation() if presence.is_dir(data) else None
     if installation is None:
         raise errors.NotFoundError(f"cannot look up the name {key}: there is no installation in {data}", advice)
     account = installation.account_id if arn is None else arn.account
@@ -63,7 +64,9 @@ def resolve_key_id(data: Path, key: str) -> KeyId:
 
 def resolve_key_arn(data: Path, key: str) -> str:
     """Return the ARN of a key that is given by name, alias or ID; raises OperatorError. An ARN stays unchanged."""
-    installation = None if key.startswith("arn:") or not data.is_dir() else DataDirectory(data).read_installation()
+    installation = (
+        None if key.startswith("arn:") or not presence.is_dir(data) else DataDirectory(data).read_installation()
+    )
     if installation is None:
         return key
     return f"arn:{PARTITION}:kms:{installation.region}:{installation.account_id}:key/{resolve_key_name(data, key)}"
@@ -71,7 +74,7 @@ def resolve_key_arn(data: Path, key: str) -> str:
 
 def read_key_names(data: Path) -> dict[str, str]:
     """Return the first name of each key that has one, by ARN; empty if the repository cannot be read."""
-    if not data.is_dir() or DataDirectory(data).read_installation() is None:
+    if not presence.is_dir(data) or DataDirectory(data).read_installation() is None:
         return {}
     try:
         with chdir(data):

@@ -13,6 +13,7 @@ from keystead.errors import NotFoundError
 from keystead.host import service_names
 from keystead.host.config import pods, production, toml_io
 from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, Installation
+from keystead.primitives import presence
 from keystead.primitives.server_certificates import Authority, find_anchor
 
 SETTINGS_CONFIG_MAP_NAME: Final = "keystead-configuration"
@@ -146,7 +147,7 @@ def renumber_modules(data: Path, modules: Sequence[str]) -> tuple[str, ...]:
     """Number the modules' directories from 1 to match the chart's pods. After a recovery they have other numbers."""
     names = service_names.list_initial_modules(len(modules))
     for name, former in zip(names, modules, strict=True):
-        if name != former and (data / former).is_dir():
+        if name != former and presence.is_dir(data / former):
             (data / former).rename(data / name)
     return names
 
@@ -182,7 +183,7 @@ def build_tls_secret(name: str, certificate: tuple[bytes, bytes]) -> dict[str, A
 
 
 def _has_host_key(incoming: Path, service: str) -> bool:
-    return (incoming / service_names.locate_key_of_other_host(pods.format_host_name(service))).exists()
+    return presence.exists(incoming / service_names.locate_key_of_other_host(pods.format_host_name(service)))
 
 
 def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
@@ -203,7 +204,7 @@ def _build_domain_config_maps(files: Mapping[str, str]) -> list[dict[str, Any]]:
 def _read_initial_files(incoming: Path, service: str) -> dict[str, str]:
     """Return a pod's files. The standby authentication service gets those of the first one, except for its own."""
     files = _read_files_as_base64(incoming / pods.get_canonical_service_name(service))
-    if (incoming / service).is_dir():
+    if presence.is_dir(incoming / service):
         files |= _read_files_as_base64(incoming / service)
     return files
 
@@ -242,7 +243,11 @@ def _build_object(kind: str, name: str, **content: object) -> dict[str, Any]:
 
 
 def _read_files_as_base64(directory: Path) -> dict[str, str]:
-    paths = [path for path in sorted(directory.iterdir()) if path.is_file() and path.name != _VOLUME_INITIALIZED_MARKER]
+    paths = [
+        path
+        for path in sorted(directory.iterdir())
+        if presence.is_file(path) and path.name != _VOLUME_INITIALIZED_MARKER
+    ]
     return {path.name: _encode_base64(path.read_bytes()) for path in paths}
 
 

@@ -17,6 +17,7 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageE
 from keystead.host import service_names, volumes
 from keystead.host.layout import format_unit_name as format_unit_name  # noqa: PLC0414 - exported with the units
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 
 UNIT_DIRECTORY: Final = Path("/etc/systemd/system")
 TARGET_UNIT: Final = "keystead.target"
@@ -39,17 +40,21 @@ _SYSTEMD_RUNTIME_DIRECTORY: Final = Path("/run/systemd/system")
 
 def render_units() -> dict[str, str]:
     """Map each systemd unit's file name to its text, with the paths adjusted to where Keystead is installed."""
-    directory = _UNIT_DIRECTORY_IN_WHEEL if _UNIT_DIRECTORY_IN_WHEEL.is_dir() else _UNIT_DIRECTORY_IN_SOURCE_TREE
+    directory = (
+        _UNIT_DIRECTORY_IN_WHEEL if presence.is_dir(_UNIT_DIRECTORY_IN_WHEEL) else _UNIT_DIRECTORY_IN_SOURCE_TREE
+    )
     program = f"{Path(sys.prefix)}/"
     return {
         path.name: path.read_text().replace(_DEFAULT_INSTALL_PREFIX, program)
-        for path in sorted((*directory.glob("*.service"), directory / TARGET_UNIT))
+        for path in sorted((*presence.glob(directory, "*.service"), directory / TARGET_UNIT))
     }
 
 
 def are_units_installed() -> bool:
     """Return whether this host has Keystead's units, including those of a package or an earlier version."""
-    return any((directory / TARGET_UNIT).exists() for directory in (UNIT_DIRECTORY, Path("/usr/lib/systemd/system")))
+    return any(
+        presence.exists(directory / TARGET_UNIT) for directory in (UNIT_DIRECTORY, Path("/usr/lib/systemd/system"))
+    )
 
 
 def is_hidden_from_units(path: Path) -> bool:
@@ -59,7 +64,7 @@ def is_hidden_from_units(path: Path) -> bool:
 
 def require_running_systemd() -> None:
     """Raise OperatorError unless systemd can start units."""
-    if not _SYSTEMD_RUNTIME_DIRECTORY.is_dir():
+    if not presence.is_dir(_SYSTEMD_RUNTIME_DIRECTORY):
         raise OperatorError("systemd is not running", "boot the host with systemd, or choose another --layout")
 
 
@@ -87,7 +92,7 @@ def create_users() -> None:
     """Create the Unix users and directories that the services need, if they are missing; raises OperatorError."""
     if os.geteuid():
         raise OperatorError("only root can create users and install units", "run the command as root")
-    source = _UNIT_DIRECTORY_IN_WHEEL if _UNIT_DIRECTORY_IN_WHEEL.is_dir() else _UNIT_DIRECTORY_IN_SOURCE_TREE
+    source = _UNIT_DIRECTORY_IN_WHEEL if presence.is_dir(_UNIT_DIRECTORY_IN_WHEEL) else _UNIT_DIRECTORY_IN_SOURCE_TREE
     for name, destination in _SYSUSERS_AND_TMPFILES_PATHS.items():
         write_public_file(destination, (source / name).read_text())
     run_command("systemd-sysusers", str(_SYSUSERS_AND_TMPFILES_PATHS["keystead.sysusers.conf"]))
@@ -125,7 +130,7 @@ def format_write_access(directory: Path) -> str:
 
 def renew_write_access(drop_in: Path) -> None:
     """Give a drop-in that Keystead 0.11 or older has written the access of ``format_write_access``."""
-    if not drop_in.exists() or _WRITE_ACCESS_COMMENT in (text := drop_in.read_text()):
+    if not presence.exists(drop_in) or _WRITE_ACCESS_COMMENT in (text := drop_in.read_text()):
         return
     lines = []
     for line in text.splitlines(keepends=True):
@@ -140,7 +145,7 @@ def renew_write_access(drop_in: Path) -> None:
 
 def reload_systemd() -> None:
     """Run ``systemctl daemon-reload``, unless systemd is not running."""
-    if _SYSTEMD_RUNTIME_DIRECTORY.is_dir():
+    if presence.is_dir(_SYSTEMD_RUNTIME_DIRECTORY):
         run_command("systemctl", "daemon-reload")
 
 

@@ -24,6 +24,7 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import print_message
 from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.primitives import presence
 from keystead.primitives.openssh import read_signer_public_key, verify_sshsig
 
 _REQUEST_LIFETIME_MS: Final = 7 * 24 * 60 * 60 * 1000
@@ -137,7 +138,7 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
 
 def _find_saved_request(file: Path, wanted: ChangeRequest) -> bytes | None:
     """Return the request that an earlier run wrote, if it is still valid and makes exactly the wanted change."""
-    if not file.exists():
+    if not presence.exists(file):
         return None
     encoded, saved = files.read_request(file)
     is_same = (saved.domain, saved.predecessor, saved.change) == (wanted.domain, wanted.predecessor, wanted.change)

@@ -13,6 +13,7 @@ from keystead.host.advice import build_missing_installation_error, format_comman
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory
 from keystead.identifiers import DomainId
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, DomainDirectory
+from keystead.primitives import presence
 
 
 class DomainDocumentLocation(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,20 +67,20 @@ def require_current_request(domain: DomainDirectory, request: change_request.Cha
 
 def enter_data_directory(data: Path) -> None:
     """Make the data directory the working directory, because socket addresses are relative to it."""
-    if not data.is_dir():
+    if not presence.is_dir(data):
         raise build_missing_installation_error(data)
     os.chdir(data)
 
 
 def _read_pinned_domain_id(data: Path) -> DomainId:
-    installation = DataDirectory(data).read_installation() if data.is_dir() else None
+    installation = DataDirectory(data).read_installation() if presence.is_dir(data) else None
     if installation is None:
         raise build_missing_installation_error(data)
     return parse_domain_id(installation.domain)
 
 
 def _verify_documents(directory: Path, pin: DomainId, *, is_own: bool) -> DomainDirectory:
-    if not (directory / GENESIS_FILE).is_file():
+    if not presence.is_file(directory / GENESIS_FILE):
         raise NotFoundError(
             f"there is no genesis in {directory}",
             "copy the domain directory of the installation there",

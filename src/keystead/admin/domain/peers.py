@@ -30,6 +30,7 @@ from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_addre
 from keystead.identifiers import KeyId, key_arn
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.transport import unix
@@ -125,7 +126,7 @@ class LocalServicesClient:
             is_starting = False
             for address in self.list_module_addresses():
                 # A call would wait several seconds for the socket of a stopped module to appear.
-                if Path(self._resolve_address(address).removeprefix("unix:")).exists():
+                if presence.exists(Path(self._resolve_address(address).removeprefix("unix:"))):
                     try:
                         return self._call(address, request, kind)
                     except (NoDomain, NotAMember, NotReady, DeviceUnavailable, PeerUnavailable) as error:

@@ -27,6 +27,7 @@ from keystead.host.pem_files import HAS_MEMORY_FILES, open_memory_file
 from keystead.host.service_names import COORDINATOR_SERVICE, FIRST_HUMAN_OPERATOR_NAME, locate_operator_key
 from keystead.host.small_files import read_small_file
 from keystead.host.terminal import choose_error_type
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey, dearmor, read_signer_public_key, verify_sshsig
 
 SSH_KEYGEN: Final = "ssh-keygen"
@@ -111,9 +112,9 @@ def find_first_operator_key(data: Path) -> Path | None:
 def find_default_key(data: Path) -> Path:
     """Return the file of the first operator's key; raises OperatorError if it is obsolete, or not kept here."""
     file = data.resolve() / locate_operator_key(FIRST_HUMAN_OPERATOR_NAME)
-    if get_layout().name in {LayoutName.KUBERNETES, LayoutName.COMPOSE} and not file.exists():
+    if get_layout().name in {LayoutName.KUBERNETES, LayoutName.COMPOSE} and not presence.exists(file):
         raise UsageError("an operator must sign this command", "name your key with --key or --agent")
-    if endpoint.is_production_directory(data) and not file.exists():
+    if endpoint.is_production_directory(data) and not presence.exists(file):
         raise UsageError(
             "this command needs an operator's key, and this host has none",
             "run it on your own Linux computer with --via USER@HOST, and specify yours with --key or --agent",

@@ -15,6 +15,7 @@ from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import HostClock
 from keystead.identifiers import KeyId
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.primitives import presence
 
 
 def find_claims(receipt: Path, data: Path | None, body: ShreddingReceiptBody, domain: DomainDirectory) -> Claims:
@@ -37,7 +38,7 @@ def _iter_times_of_receipts(
     receipt: Path, data: Path | None, body: ShreddingReceiptBody, domain: DomainDirectory
 ) -> Iterator[int]:
     """Yield when the given receipt and the host's own copy were written, which is after the erasure was complete."""
-    if receipt.is_file():
+    if presence.is_file(receipt):
         yield _read_modification_time(receipt)
     if data is not None:
         tokens = frozenset(material.token for material in body.materials)

@@ -10,6 +10,7 @@ from keystead import errors
 from keystead.admin.domain import documents, files, shred_receipts
 from keystead.host.output_file import PUBLIC_FILE_MODE, create_output_file
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.primitives import presence
 
 _MAX_BATCH_BYTES: Final = 16 * 1024 * 1024
 
@@ -27,7 +28,7 @@ class ReceiptDirectory:
     def has_receipt(self, key: str) -> bool:
         """Whether an earlier run has proved the key's erasure; raises ForbiddenError."""
         file = self._locate(key)
-        return file.exists() and has_complete_receipt(file, self._domain)
+        return presence.exists(file) and has_complete_receipt(file, self._domain)
 
     def fetch_receipt(self, key: str) -> bytes:
         """Return the receipt from an earlier run."""
@@ -36,7 +37,7 @@ class ReceiptDirectory:
     def list_filed_keys(self) -> set[str]:
         """Return the keys that have a file, even one that no longer verifies, as after a restore."""
         pattern = f"*{shred_receipts.RECEIPT_SUFFIX}"
-        found = [*self._output.glob(pattern), *(self._output / self._region).glob(pattern)]
+        found = [*presence.glob(self._output, pattern), *presence.glob(self._output / self._region, pattern)]
         return {file.stem for file in found if file == self._locate(file.stem)}
 
     def save(self, key: str, content: bytes) -> str:
@@ -92,7 +93,7 @@ ReceiptStore: TypeAlias = ReceiptDirectory | ReceiptBatch
 
 def has_complete_receipt(file: Path, domain: DomainDirectory) -> bool:
     """Return whether the file proves its key's erasure; raises ForbiddenError if it is anything but its receipt."""
-    if not file.exists():
+    if not presence.exists(file):
         return False
     advice = "move it away, or choose another directory with --output"
     try:

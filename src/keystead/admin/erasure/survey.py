@@ -26,6 +26,7 @@ from keystead.persistence.database import Database
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.keys import ended_keys, held_keys
 from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
@@ -130,7 +131,7 @@ async def find_erasures(
     if count <= 0:
         return Survey()
     for address in LocalServicesClient(Path()).list_module_addresses():
-        if parse_socket_path(address).exists():  # a call would wait for the socket of a stopped module
+        if presence.exists(parse_socket_path(address)):  # a call would wait for the socket of a stopped module
             with suppress(*_MODULE_FAILURES):
                 module = ModuleClient(UnixNetwork(), address, SystemRandomness())
                 async with keep_connected(module):

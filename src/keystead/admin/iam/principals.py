@@ -46,6 +46,7 @@ from keystead.output.printing import create_console, print_fields
 from keystead.persistence.engines.engine import is_postgresql_url
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication import last_use_store
@@ -472,7 +473,7 @@ def open_store_directory(data: Path) -> Iterator[system.HostDisk]:
     Raises OperatorError if the directory is missing, or belongs to a user that this process cannot become.
     """
     directory = data / service_names.AUTHENTICATION_SERVICE
-    if not directory.is_dir():
+    if not presence.is_dir(directory):
         raise build_missing_installation_error(data)
     sealed = directory / format_sealed_file_name(IDENTITY_STORE_NAME)
     # Check the owner of the file if it exists, because the directory may belong to root, as container volumes do.

@@ -33,6 +33,7 @@ from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 
 
 def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
@@ -155,7 +156,7 @@ def _find_removed_identity(data: Path, identities: Identities, name: str) -> Ide
 
 def read_removals(data: Path) -> Iterator[Identity]:
     """Yield the ARN and unique ID of each principal whose removal this host has recorded."""
-    for directory in (data / AUTHENTICATION_SERVICE).glob(f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*"):
+    for directory in presence.glob(data / AUTHENTICATION_SERVICE, f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*"):
         for entry in StoredTrail(directory.name, directory).read_entries():
             for arn, details in zip(entry.keys, entry.use.contexts, strict=False):
                 if details.get(AUDIT_FIELD_FOR_CHANGES) == "deleted" and AUDIT_FIELD_FOR_UNIQUE_ID in details:

@@ -19,6 +19,7 @@ from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.terminal import print_json, print_lines, print_message
+from keystead.primitives import presence
 
 _ACCESS_KEY_AND_PRINCIPAL_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
 """Prefixes of the ids of long-term access keys, users and roles."""
@@ -76,7 +77,7 @@ def _report_unknown_session(data: Path, name: str, now: int) -> None:
 
 
 def _has_recorded_session(data: Path, name: str, since: int) -> bool:
-    directories = (data / AUTHENTICATION_SERVICE).glob(f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")
+    directories = presence.glob(data / AUTHENTICATION_SERVICE, f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")
     trails = [StoredTrail(directory.name, directory) for directory in directories]
     return any(
         name in (details.get("accessKeyId"), details.get("origin"))

@@ -26,6 +26,7 @@ from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command, format_time
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.changes import lock_to_restore_old_version
@@ -53,7 +54,7 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
             )
         now = HostClock().now()
         credentials.replace_keys(purposes, now, revoke_sessions=end_sessions)
-        has_buckets = bool(credentials.current.storage) or (data / OBJECT_STORE_DIRECTORY).is_dir()
+        has_buckets = bool(credentials.current.storage) or presence.is_dir(data / OBJECT_STORE_DIRECTORY)
     if has_buckets and SealingKeyPurpose.BUCKETS in purposes:
         print_message(
             f"copy the object store again when {format_command('status')} says that its buckets are resealed, "
@@ -143,7 +144,7 @@ def _warn_of_kept_issuers(changes: list[str], source: Path) -> None:
 def _read_source(source: Path) -> IdentityStore:
     """Return the identity store to restore; raises OperatorError."""
     advice = "restore a backup into a separate directory, and specify that: docs/how-to/users-and-roles.md"
-    if not (source / AUTHENTICATION_SERVICE).is_dir():
+    if not presence.is_dir(source / AUTHENTICATION_SERVICE):
         raise errors.NotFoundError(f"{source} is not a data directory with principals", advice)
     older = read_identity_store(source)
     if not older.identities:

@@ -41,6 +41,7 @@ from keystead.output.formatting import create_table, format_command
 from keystead.output.printing import create_console, print_fields
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.keys import kmip_index
+from keystead.primitives import presence
 from keystead.primitives.certificates import extract_certificates, has_rsa_key
 from keystead.primitives.client_certificates import (
     could_be_mistaken_for_issuer,
@@ -277,7 +278,9 @@ def _reject_conflicting_certificate(identities: Identities, added: ClientCertifi
 def _write_files(directory: Path | None, contents: Mapping[str, bytes]) -> Iterator[dict[str, Path]]:
     """Write the client's key and certificate files, and delete them again if the ``with`` block fails."""
     written: dict[str, Path] = {}
-    new_directories = [path for path in (directory, *directory.parents) if not path.exists()] if directory else []
+    new_directories = (
+        [path for path in (directory, *directory.parents) if not presence.exists(path)] if directory else []
+    )
     try:
         if directory is not None:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -21,6 +21,7 @@ from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.directory_stamp import hide_from_git
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.server_certificates import create_server_certificate
@@ -77,7 +78,7 @@ def add_to_kubernetes(source: Path, output: Path, tls_names: Sequence[str], *, a
     objects_file = output / _OBJECTS_FILE
     key_files = {name: output / f"{name}.pub" for name in keys}
     for path in (objects_file, *key_files.values()):
-        if path.exists():
+        if presence.exists(path):
             raise ForbiddenError(f"{path} already exists", "choose a new directory with --output")
     content = msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": items})
     hide_from_git(output, _OBJECTS_FILE)

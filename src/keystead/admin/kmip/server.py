@@ -13,6 +13,7 @@ from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.endpoint import read_public_name
 from keystead.host.listener import choose_public_host_name
 from keystead.host.small_files import read_certificate_file
+from keystead.primitives import presence
 from keystead.primitives.certificates import extract_certificates, read_subject_names
 from keystead.primitives.server_certificates import find_anchor, merge_certificates
 
@@ -37,7 +38,7 @@ def describe_server(data: Path) -> ServerDescription:
         return ServerDescription(server.port, server.host, server.chain, server.authority or server.chain)
     configured = production.find_configuration_directory(data)
     path = (configured or data / RUN_DIRECTORY) / f"{service_names.KMIP_SERVICE}.toml"
-    if not path.exists():
+    if not presence.exists(path):
         return ServerDescription()
     configuration = load(path, schema.KmipConfiguration)
     file = data / configuration.tls_cert
@@ -50,6 +51,6 @@ def describe_server(data: Path) -> ServerDescription:
         return ServerDescription(configuration.port)
     host = choose_public_host_name(configuration.host, read_subject_names(certificate), fallback=read_public_name(data))
     trusted = find_anchor(certificate) or certificate
-    if configured is not None and (file := configured / production.KMIP_TRUST_FILE.name).exists():
+    if configured is not None and presence.exists(file := configured / production.KMIP_TRUST_FILE.name):
         trusted = merge_certificates(trusted, read_certificate_file(file))
     return ServerDescription(configuration.port, host, certificate, trusted)

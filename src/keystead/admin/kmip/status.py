@@ -19,6 +19,7 @@ from keystead.host.advice import format_command, get_layout
 from keystead.host.config import production
 from keystead.host.layout import LayoutName
 from keystead.persistence.keys.kmip_index import PendingObject
+from keystead.primitives import presence
 
 _SECONDS_PER_DAY: Final = 86_400
 _EXPIRY_WARNING_SECONDS: Final = 30 * _SECONDS_PER_DAY
@@ -57,7 +58,7 @@ def find_missing_service_warnings(
         return []
     directory = production.find_configuration_directory(data)
     # A configured service that fails is reported with the other services.
-    is_configured = directory is not None and (directory / f"{service_names.KMIP_SERVICE}.toml").exists()
+    is_configured = directory is not None and presence.exists(directory / f"{service_names.KMIP_SERVICE}.toml")
     if is_configured or (has_other_hosts and _has_kmip_operator(data)):
         return []
     adding = format_command("host", "add-service", "kmip")

@@ -27,6 +27,7 @@ from keystead.host.output_file import create_output_file
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.formatting import format_command
+from keystead.primitives import presence
 from keystead.primitives.secret import Secret
 from keystead.services.storage.records.amendments import AmendmentStore
 from keystead.services.storage.records.ttl_cache import TtlCache
@@ -59,7 +60,9 @@ def parse_object_url(url: str, version: str) -> ObjectName:
 
 def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, force: bool, as_json: bool) -> int:
     """Write an object's plaintext to a file, once all of it is verified; raises OperatorError."""
-    if target.is_symlink() or (target.exists() and not target.is_file()):  # it would be replaced, not written to
+    if presence.is_symlink(target) or (
+        presence.exists(target) and not presence.is_file(target)
+    ):  # it would be replaced, not written to
         raise UsageError(
             f"{target} is not a regular file",
             "choose a regular file: the output cannot be streamed, because all of it must be verified first",

@@ -30,6 +30,7 @@ from keystead.host.client_options import ConnectionOptions
 from keystead.host.small_files import read_small_file
 from keystead.output.coverage import Unread, report_unfinished
 from keystead.output.formatting import format_command
+from keystead.primitives import presence
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
 _REQUIRED_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
@@ -208,7 +209,7 @@ def _print_summary(position: RewrapProgress, *, as_json: bool) -> None:
 
 def _load_progress(progress: Path | None, initial: RewrapProgress) -> RewrapProgress:
     """Return the position to start from; raises UsageError if the file is invalid or belongs to another job."""
-    if progress is None or not progress.exists():
+    if progress is None or not presence.exists(progress):
         return initial
     try:
         saved = msgspec.json.decode(decode_text(read_small_file(progress)), type=RewrapProgress)

@@ -11,6 +11,7 @@ from keystead.host.config import production
 from keystead.host.data_directory import DataDirectory
 from keystead.host.service_names import FRONT_END_SERVICE
 from keystead.host.state_volume import require_state_volume
+from keystead.primitives import presence
 
 
 def find_state_directory(root: Path) -> Path:
@@ -18,7 +19,7 @@ def find_state_directory(root: Path) -> Path:
     require_state_volume(root)
     state = prepend_root_directory(root, production.STATE_DIRECTORY)
     front_end = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY / f"{FRONT_END_SERVICE}.toml")
-    if DataDirectory(state).read_installation() is None or not front_end.exists():
+    if DataDirectory(state).read_installation() is None or not presence.exists(front_end):
         raise NotFoundError(
             f"there is no production host in {root}",
             "set one up with keystead init. For keystead up, change its options instead, such as --tls-cert",

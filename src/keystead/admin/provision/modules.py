@@ -40,6 +40,7 @@ from keystead.host.service_names import (
 from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_lines, print_message
 from keystead.host.waiting import poll_async
 from keystead.output.formatting import format_command
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.security_module.state import module_file
@@ -123,7 +124,9 @@ def _start_supervised_module(
     if name not in read_module_list(Path()):
         _configure_root_slot(name, root_slot, hardware)
         write_module_list(Path(), (*read_module_list(Path()), name))
-    elif hardware is not None and not Path(name, module_file.FILE_NAME).exists():  # its device could not be used
+    elif hardware is not None and not presence.exists(
+        Path(name, module_file.FILE_NAME)
+    ):  # its device could not be used
         _configure_root_slot(name, root_slot, hardware)
         supervised.prepare_hsm_service(name, data_directory.RegionDirectory("", Path()))
     elif root_slot not in (None, detect_root_slot(Path(name))):
@@ -185,7 +188,7 @@ def _retire_module(
             "delete it once its audit trail is archived, and follow docs/how-to/incidents.md if it was copied",
         )
         # Nobody tells a module that it was declared lost.
-        is_lost = isinstance(error, errors.StillMember) or not (directory / module_file.FILE_NAME).exists()
+        is_lost = isinstance(error, errors.StillMember) or not presence.exists(directory / module_file.FILE_NAME)
         return ExitStatus.DONE if may_be_lost and is_lost else ExitStatus.WAITING
 
 
@@ -229,7 +232,7 @@ def _choose_module_name(state: DomainState) -> str:
 
 def _has_lost_state_file(name: str) -> bool:
     """Return whether a module was once a member and has no sealed file now, without which it refuses to start."""
-    if Path(name, module_file.FILE_NAME).exists():
+    if presence.exists(Path(name, module_file.FILE_NAME)):
         return False
     domain = documents.read_domain(documents.DomainDocumentLocation(data=Path()))
     return any(_is_member(before, name) for before, _ in domain.iter_verified_tokens())
@@ -255,7 +258,7 @@ async def _wait_for_fingerprint(name: str, address: str, log: str) -> str:
 def _read_device_error(name: str) -> str | None:
     """Return the startup error of a module's device service, if that is the last line in its log."""
     log = _get_log_path(service_names.format_device_service_name(name))
-    lines = log.read_text(errors="replace").splitlines() if log.exists() else []
+    lines = log.read_text(errors="replace").splitlines() if presence.exists(log) else []
     return (
         lines[-1].removeprefix(_STARTUP_ERROR_PREFIX) if lines and lines[-1].startswith(_STARTUP_ERROR_PREFIX) else None
     )

@@ -10,6 +10,7 @@ from keystead.errors import OperatorError
 from keystead.host import service_names, terminal
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.service_names import IDENTITY_SERVICE
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 
 
@@ -23,7 +24,7 @@ def check_identity_service_listed(data: Path, domain: str) -> bool:
     except OperatorError:
         return True  # the services report or repair this, as they do without --dev
     key = data / service_names.locate_operator_key(IDENTITY_SERVICE)
-    if key.exists() and state.find_operator(load_operator_identity(str(key)).operator) is not None:
+    if presence.exists(key) and state.find_operator(load_operator_identity(str(key)).operator) is not None:
         return True
     from keystead.admin.domain.signing import find_first_operator_key  # noqa: PLC0415  # slow to import
     from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key  # noqa: PLC0415  # slow to import

@@ -44,6 +44,7 @@ from keystead.host.small_files import read_certificate_file
 from keystead.host.terminal import print_message
 from keystead.output.preview import Preview, announce_preview
 from keystead.persistence.engines import sqlite
+from keystead.primitives import presence
 
 SUPERVISE_COMMAND: Final = "supervise"
 _PORT_RELEASE_TIMEOUT_SECONDS: Final = 10.0
@@ -152,7 +153,7 @@ def announce_new_previews(directory: DataDirectory, plan: StartupPlan) -> None:
     """Name each preview that this start sets up for the first time."""
     if plan.devices and directory.read_installation() is None:
         announce_preview(Preview.HSMS)
-    if plan.key_stores and not (directory.path / service_names.KEY_STORE_SERVICE).is_dir():
+    if plan.key_stores and not presence.is_dir(directory.path / service_names.KEY_STORE_SERVICE):
         announce_preview(Preview.KEY_STORES)
     if len(plan.regions) > 1 and not directory.list_additional_regions():
         announce_preview(Preview.SEVERAL_REGIONS)
@@ -234,7 +235,7 @@ def _check_names_of_generated_certificates(data: Path, options: UpOptions) -> No
     for service, names in service_table.select_generated_certificates(options, options.tls_names).items():
         option = "--tls-name" if service == service_names.FRONT_END_SERVICE else f"--{service}-tls-name"
         certificate = data / service / TLS_CERTIFICATE_FILE
-        if not names or not certificate.exists():
+        if not names or not presence.exists(certificate):
             continue
         try:
             known = {name.lower() for name in read_certificate_names(certificate)}
@@ -488,7 +489,7 @@ def check_archives(archives: Sequence[str], *, warns: bool = True) -> None:
     open_destinations(schema.AuditConfiguration("", "", "", list(archives)))
     for destination in archives:
         # No error, because keys must be usable even if the archive's disk is missing.
-        if warns and "://" not in destination and not Path(destination).is_dir():
+        if warns and "://" not in destination and not presence.is_dir(Path(destination)):
             terminal.try_print_message(f"the audit trails stay on this disk until there is a directory {destination}")
 
 
@@ -503,7 +504,8 @@ def check_root_secrets_exist(plan: StartupPlan) -> None:
             continue
         modules = [directory.path / name for name in service_names.read_module_list(directory.path)]
         if not any(
-            (module / service_names.HSM_CONFIG_FILE).exists() or [*module.glob(service_names.ROOT_SECRET_FILE_PATTERN)]
+            presence.exists(module / service_names.HSM_CONFIG_FILE)
+            or [*presence.glob(module, service_names.ROOT_SECRET_FILE_PATTERN)]
             for module in modules
         ):
             raise NotFoundError(
@@ -540,6 +542,6 @@ def _resolve_optional_file(path: Path | None, kind: str = "PEM") -> Path | None:
 
 
 def _resolve_file(path: Path, kind: str = "PEM") -> Path:
-    if not path.is_file():
+    if not presence.is_file(path):
         raise NotFoundError(f"there is no file {path}", f"specify the path of a {kind} file")
     return path.absolute()  # not resolved: a renewed certificate may be behind the same link

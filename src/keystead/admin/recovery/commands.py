@@ -47,7 +47,7 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines, print_me
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import format_command
 from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
-from keystead.primitives import passphrases, process_hardening, secret, self_test
+from keystead.primitives import passphrases, presence, process_hardening, secret, self_test
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.state import module_file, root_slot, store
 
@@ -174,8 +174,12 @@ def create_replacements_for_lost_modules(data: Path, state: DomainState) -> list
     Reuses the modules that an earlier run created. Otherwise creates as many as a first start does.
     """
     known = {holder.module for holder in state.holders}
-    names = sorted({slot.parent.name for slot in data.glob(f"module-*/{service_names.ROOT_SECRET_FILE_PATTERN}")})
-    created = [_load_or_create_module(data / name) for name in names if (data / name / module_file.FILE_NAME).is_file()]
+    names = sorted(
+        {slot.parent.name for slot in presence.glob(data, f"module-*/{service_names.ROOT_SECRET_FILE_PATTERN}")}
+    )
+    created = [
+        _load_or_create_module(data / name) for name in names if presence.is_file(data / name / module_file.FILE_NAME)
+    ]
     new = [member for member in created if member.id not in known]
     new = new or [
         _load_or_create_module(data / service_names.choose_new_module_name(data))
@@ -211,7 +215,7 @@ def list_modules_added_by_recovery(data: Path, state: DomainState, approved: App
         )
     names = sorted(member.name for member in change.members if state.find_member(member.id) is None)
     for name in names:
-        if not (data / name / module_file.FILE_NAME).is_file():
+        if not presence.is_file(data / name / module_file.FILE_NAME):
             raise NotFoundError(
                 f"there is no {name} in {data}", "specify the same data directory as for 'keystead recovery begin'"
             )
@@ -224,7 +228,7 @@ def create_offline_recovery_member(
     """Create a recovery member, and write its identity to a file."""
     domain = read_domain(source)
     _harden_process()
-    is_new = not (medium.directory / module_file.FILE_NAME).is_file()
+    is_new = not presence.is_file(medium.directory / module_file.FILE_NAME)
     passphrase = choose_passphrase(medium.passphrase_file) if is_new else unlock_medium(medium)
     with create_recovery_member(medium.directory, domain, passphrase) as member:
         identity = member.get_public_identity()

@@ -35,6 +35,7 @@ from keystead.host.safe_paths import read_shared_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import ModuleId
 from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
+from keystead.primitives import presence
 from keystead.primitives.passphrases import list_spellings
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.secret import Secret
@@ -224,9 +225,9 @@ def create_recovery_member(medium: Path, domain: DomainDirectory, passphrase: Se
     If the directory already contains a recovery member, that member is loaded instead.
     """
     if (
-        medium.exists()
-        and not (medium / module_file.FILE_NAME).is_file()
-        and (not medium.is_dir() or any(medium.iterdir()))
+        presence.exists(medium)
+        and not presence.is_file(medium / module_file.FILE_NAME)
+        and (not presence.is_dir(medium) or any(medium.iterdir()))
     ):
         raise ForbiddenError(f"{medium} is not empty", "choose a new directory, such as one on a removable medium")
     with _load_member(medium, domain, passphrase) as member:
@@ -236,7 +237,7 @@ def create_recovery_member(medium: Path, domain: DomainDirectory, passphrase: Se
 def read_medium(directory: Path) -> MemoryDisk:
     """Return a copy of a recovery member's files in memory; raises NotFoundError, OSError."""
     _require_member_files(directory)
-    paths = [directory / module_file.FILE_NAME, *directory.glob("passphrase-slot-[01]")]
+    paths = [directory / module_file.FILE_NAME, *presence.glob(directory, "passphrase-slot-[01]")]
     return MemoryDisk({path.name: read_shared_file(path) for path in paths})
 
 
@@ -254,7 +255,7 @@ def select_passphrase(disk: MemoryDisk, passphrases: Sequence[Secret]) -> Secret
 
 
 def _require_member_files(directory: Path) -> None:
-    if not (directory / module_file.FILE_NAME).is_file():
+    if not presence.is_file(directory / module_file.FILE_NAME):
         raise NotFoundError(
             f"{directory} does not contain the files of a recovery member",
             "specify the directory that you created with 'keystead recovery make'",

@@ -22,6 +22,7 @@ from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import held_keys
+from keystead.primitives import presence
 
 CONFIRMATION_TIMEOUT_SECONDS: Final = 60.0
 """A minute, which covers the start of a coordinator. The result of a longer sweep is there for the next attempt."""
@@ -156,7 +157,7 @@ async def _confirm_for_keys(data: Path) -> None:
 
 def _confirm_for_retention(data: Path) -> None:
     clock = HostClock()
-    for file in data.glob(f"*/{CLOCK_HISTORY_FILE}"):
+    for file in presence.glob(data, f"*/{CLOCK_HISTORY_FILE}"):
         try:
             with act_as_owner(file.parent):
                 RetentionClock(HostDisk(file.parent, writer="operator"), clock, clock.now()).confirm()

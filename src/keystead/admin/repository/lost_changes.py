@@ -44,6 +44,7 @@ from keystead.persistence.history.journal_copy import build_copy_path
 from keystead.persistence.history.journal_pending import has_journal
 from keystead.persistence.history.lost_changes import DataLossSummary
 from keystead.persistence.keys import held_keys
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 from keystead.transport import unix
 
@@ -143,7 +144,7 @@ def recover_lost_changes(
     Nothing changes until the plan has been checked, shown and confirmed, and the database is saved in ``save_in``.
     ``destroy`` has the keys whose destruction the operator confirms, in case only a backup target has it.
     """
-    if copy is not None and not copy.is_file():
+    if copy is not None and not presence.is_file(copy):
         raise NotFoundError(
             f"{copy} is not a file", f"specify a coordinator's copy of the journal; see {LOST_CHANGES_DOCS_PATH}"
         )
@@ -400,7 +401,7 @@ async def _compare_with_file(
 
 def _run_on_database[T](data: Path, action: Callable[[Database], Awaitable[T]]) -> T:
     """Open the database of a data directory, run an action on it, and return the result; raises OperatorError."""
-    if not data.is_dir() or DataDirectory(data).read_installation() is None:
+    if not presence.is_dir(data) or DataDirectory(data).read_installation() is None:
         raise build_missing_installation_error(data)
 
     async def run() -> T:

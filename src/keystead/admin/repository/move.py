@@ -14,6 +14,7 @@ from keystead.host.endpoint import is_production_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import DomainId
 from keystead.persistence.engines import copying, engine, preflight, sqlite
+from keystead.primitives import presence
 
 
 def move_repository(url: str, data: Path, *, as_json: bool) -> int:
@@ -25,7 +26,7 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
     check_database_url(url)
     require_verified_server(url)
     directory = DataDirectory(data.resolve())
-    installation = directory.read_installation() if directory.path.is_dir() else None
+    installation = directory.read_installation() if presence.is_dir(directory.path) else None
     if installation is None:
         raise build_missing_installation_error(data)
     if installation.repository is not None and not _is_other_url_of_same_database(url, installation.repository):

@@ -22,6 +22,7 @@ from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 from keystead.persistence.database import Queries
 from keystead.persistence.history import lost_changes
+from keystead.primitives import presence
 
 
 async def build_plan(data: Path, database: Queries) -> RecoveryPlan:
@@ -127,7 +128,7 @@ def save_database(data: Path, directory: Path) -> Path:
             with copy.open("rb") as file:
                 os.fsync(file.fileno())
             names = (directory / f"repository-{number}.sqlite" for number in count(1))
-            saved = copy.rename(next(name for name in names if not name.exists()))
+            saved = copy.rename(next(name for name in names if not presence.exists(name)))
         fsync_directory(directory)
         fsync_directory(directory.parent)
     except ForbiddenError as error:

@@ -74,6 +74,7 @@ from keystead.persistence.keys.key_reader import SqlKeyReader
 from keystead.persistence.keys.kmip_index import PendingObject, list_objects_pending_deletion
 from keystead.persistence.keys.rewrapping import list_domain_keys_used_by_metadata
 from keystead.persistence.stores.stream_reports import read_stream_reports
+from keystead.primitives import presence
 from keystead.transport.clients.coordinator_client import fetch_format_levels, fetch_rotation_status, fetch_status
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import (
@@ -300,7 +301,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
                 directory, [host.name for host in services.hosts if host.connected]
             ),
             recovery_key_warnings=recovery_key_warnings,
-            is_growing=(directory / data_directory.GROWTH_DIRECTORY).exists(),
+            is_growing=presence.exists(directory / data_directory.GROWTH_DIRECTORY),
             has_waiting_restore=has_waiting_restore(directory),
             copy_reason=copy_mark.describe_copy(directory),
             waiting_for_take_over=list(copy_mark.list_waiting_work(directory)),
@@ -595,7 +596,7 @@ def _has_proved_backup(automatic: automatic_status.AutomaticBackupReport | None,
 
 def _find_full_object_store(directory: Path) -> Path | None:
     store = directory / OBJECT_STORE_DIRECTORY
-    if not store.is_dir():
+    if not presence.is_dir(store):
         return None
     from keystead.host.object_store import get_free_capacity  # noqa: PLC0415 - slow to import, and often not needed
 

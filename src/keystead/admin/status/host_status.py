@@ -16,6 +16,7 @@ from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostClock
 from keystead.output.result import Result
+from keystead.primitives import presence
 
 
 def check_status(data: Path, *, check: bool = False) -> Result:
@@ -39,7 +40,7 @@ def build_result(report: StatusReport, data: Path, now: int) -> Result:
 
 def _examine_host(data: Path, *, check: bool) -> StatusReport:
     state = production.STATE_DIRECTORY if data == DEFAULT_DATA_DIRECTORY else data
-    if has_waiting_restore(state) and not (data / data_directory.INSTALLATION_FILE).exists():
+    if has_waiting_restore(state) and not presence.exists(data / data_directory.INSTALLATION_FILE):
         incoming = state / production.INSTALL_STAGING_DIRECTORY
         raise NotFoundError(f"the data in {incoming} is not installed yet", f"run {format_start_command(incoming)}")
     facts = asyncio.run(collect_facts(data))

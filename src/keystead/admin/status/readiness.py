@@ -20,6 +20,7 @@ from keystead.host.config import production
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import format_compose_command
 from keystead.host.setup_record import read_setup_record
+from keystead.primitives import presence
 
 
 def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: bool) -> Iterator[Finding]:
@@ -53,10 +54,12 @@ def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: boo
 
 def _suggest_archiving(configuration: Path, root: Path) -> str:
     """Return the command that the archiving of the audit trails still needs, if any."""
-    if not (configuration / f"{service_names.AUDIT_ARCHIVER_SERVICE}.toml").exists():
+    if not presence.exists(configuration / f"{service_names.AUDIT_ARCHIVER_SERVICE}.toml"):
         return format_command("host", "add-service", "audit", "--audit-archive", "DIRECTORY-OR-URL", root=root)
     sockets = production.RUNTIME_DIRECTORY / production.SOCKET_DIRECTORY_FOR_IAM_AUDIT
-    if compose.has_shipped_file() and not any(sockets.glob("*.sock")):  # no command in a container can restart another
+    if compose.has_shipped_file() and not any(
+        presence.glob(sockets, "*.sock")
+    ):  # no command in a container can restart another
         modules = service_names.read_module_list(production.STATE_DIRECTORY)
         return format_compose_command("restart", service_names.AUTHENTICATION_SERVICE, *modules)
     return ""

@@ -17,6 +17,7 @@ from keystead.host.config.schema import MetricsConfiguration
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import load, read_monitoring_address
 from keystead.host.layout import LayoutName
+from keystead.primitives import presence
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork, find_listening_process, is_listening
 
@@ -46,7 +47,7 @@ async def check_configured_services(directory: Path) -> list[Finding]:
     problems: list[Finding] = []
     for path in [directory / f"{service}.toml" for service in _OPTIONAL_SERVICES]:
         try:
-            if path.exists() and (address := read_monitoring_address(path)) is not None:
+            if presence.exists(path) and (address := read_monitoring_address(path)) is not None:
                 addresses[path.stem] = address
         except OperatorError as error:
             problems.append(Finding("configuration-invalid", Severity.PROBLEM, error.problem, error.next_step))

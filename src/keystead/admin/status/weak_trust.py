@@ -12,6 +12,7 @@ from keystead.host.config import production
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
 from keystead.host.small_files import read_certificate_file, read_small_file
 from keystead.persistence.engines.postgresql_options import accepts_any_server
+from keystead.primitives import presence
 from keystead.primitives.server_certificates import is_own_authority
 
 _DATABASE_URL_PATTERN: Final = re.compile(r'^[^#\n]*"(postgres(?:ql)?://[^"\n]*)"', re.MULTILINE)
@@ -41,7 +42,7 @@ def list_signing_certificates(configuration: Path) -> Iterator[str]:
 
 def list_files_with_unverified_database(configuration: Path) -> Iterator[str]:
     """Yield the configuration files with the URL of a database that any server can pose as."""
-    for file in sorted(configuration.glob("*.toml")):
+    for file in sorted(presence.glob(configuration, "*.toml")):
         with suppress(OSError):
             if any(
                 map(accepts_any_server, _DATABASE_URL_PATTERN.findall(read_small_file(file).decode(errors="replace")))

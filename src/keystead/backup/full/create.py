@@ -69,6 +69,7 @@ from keystead.persistence.engines.engine import (
 from keystead.persistence.history import journal_copy
 from keystead.persistence.keys import rewrapping
 from keystead.persistence.schema import SELECT_INSTALLED_REVISIONS
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 
 _MAX_COPY_ATTEMPTS: Final = 5
@@ -103,7 +104,7 @@ _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
 
 def require_installation(data: Path) -> Installation:
     """Return the settings of a data directory; raises NotFoundError if it has none."""
-    installation = DataDirectory(data).read_installation() if data.is_dir() else None
+    installation = DataDirectory(data).read_installation() if presence.is_dir(data) else None
     if installation is None:
         raise build_missing_installation_error(data)
     return installation
@@ -320,7 +321,7 @@ def _copy_files(data: Path, copy: Path, *, root_slots: bool) -> None:
     modules = service_names.read_module_list(data)
     for path in sorted(entries, key=lambda entry: entry.name == str(DOMAIN_DIRECTORY)):  # the domain's documents last
         require_trusted_link(path)
-        if path.is_dir():
+        if presence.is_dir(path):
             # The root secret of a removed module opens no present key, but would pass for a way back.
             _copy_directory(path.resolve(), copy / path.name, root_slots=root_slots and path.name in modules)
         else:
@@ -382,5 +383,7 @@ def _is_included_file(path: Path) -> bool:
     # The host's journal copy is excluded. It is newer than the copied database, so after a restore its extra entries
     # would be reported as lost changes.
     return (
-        path.is_file() and not is_left_out and parent_name not in {journal_copy.JOURNAL_DIRECTORY, full_files.DIRECTORY}
+        presence.is_file(path)
+        and not is_left_out
+        and parent_name not in {journal_copy.JOURNAL_DIRECTORY, full_files.DIRECTORY}
     )

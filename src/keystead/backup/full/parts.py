@@ -13,7 +13,7 @@ import msgspec
 from keystead.backup.full.archive import Manifest, build_manifest_entry
 from keystead.errors import FormatError
 from keystead.host.system import HostDisk
-from keystead.primitives import age
+from keystead.primitives import age, presence
 from keystead.primitives.randomness import SystemRandomness
 
 PART_FILE: Final = "part.age"
@@ -37,7 +37,7 @@ def encrypt_part(files: Mapping[str, bytes], recipients: Sequence[str]) -> tuple
 def open_parts(directory: Path, manifest: Manifest, identity: age.Identity) -> Manifest:
     """Replace each part of an unpacked backup by its files, and add them to the manifest; raises Refusal, OSError."""
     entries = list(manifest.files)
-    for path in sorted(directory.glob(f"*/{PART_FILE}")):
+    for path in sorted(presence.glob(directory, f"*/{PART_FILE}")):
         part = path.read_bytes()
         path.unlink()
         header = age.parse_header(part[: age.MAX_HEADER_BYTES])

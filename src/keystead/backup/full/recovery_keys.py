@@ -21,7 +21,7 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.small_files import read_small_file
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import print_message
-from keystead.primitives import age
+from keystead.primitives import age, presence
 from keystead.primitives.digest import hash_with_label, sha256
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.randomness import SystemRandomness
@@ -178,5 +178,5 @@ def read_writer_keys(path: Path) -> WriterKeys:
 def write_writer_keys(data: Path, keys: WriterKeys) -> None:
     """Replace the writer's settings in a data directory; raises OSError."""
     # Under 'keystead up', the writer runs as the directory's owner. In a pod, this call creates the directory.
-    with act_as_owner(data) if data.exists() else nullcontext():
+    with act_as_owner(data) if presence.exists(data) else nullcontext():
         HostDisk(data / KEYS_FILE.parent).write(KEYS_FILE.name, msgspec.json.encode(keys))

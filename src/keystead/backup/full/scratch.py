@@ -14,6 +14,7 @@ from keystead.errors import OperatorError
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.safe_paths import resolve_private_directory
 from keystead.host.stop_signals import exit_on_signals
+from keystead.primitives import presence
 
 SHARED_MEMORY_DIRECTORY: Final = Path("/dev/shm")  # noqa: S108 - only unpredictable names are created there
 MEMORY_DIRECTORY_VARIABLE: Final = "KEYSTEAD_MEMORY_DIRECTORY"
@@ -61,7 +62,7 @@ def create_scratch(disk_directory: Path | None = None, *, needs_memory: bool = T
 def create_temporary_directory(parent: Path) -> Iterator[Path]:
     """Yield a private directory in ``parent``, and remove those that killed processes have left there."""
     parent = resolve_private_directory(parent)
-    for leftover in parent.glob(f"{SCRATCH_PREFIX}*"):
+    for leftover in presence.glob(parent, f"{SCRATCH_PREFIX}*"):
         # An empty directory may be so new that its owner has not locked it yet.
         with suppress(OSError), _lock(leftover):
             if leftover.lstat().st_uid == os.geteuid() and any(leftover.iterdir()):

@@ -25,6 +25,7 @@ from keystead.host.endpoint import read_endpoint_file
 from keystead.host.safe_paths import read_regular_file, require_trusted_link
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 from keystead.primitives.certificates import extract_certificates
 
 
@@ -59,8 +60,8 @@ def read_settings(root: Path) -> InstallationSettings:
 def add_settings_to_copy(data: Path, copy: Path) -> None:
     """Add the settings of a host to a copy of its data. Keys are backed up even if that fails."""
     directory = production.find_configuration_directory(data)
-    if directory is None or not (directory / f"{names.FRONT_END_SERVICE}.toml").exists():
-        if (data / RUN_DIRECTORY / f"{names.COORDINATOR_SERVICE}.toml").exists():
+    if directory is None or not presence.exists(directory / f"{names.FRONT_END_SERVICE}.toml"):
+        if presence.exists(data / RUN_DIRECTORY / f"{names.COORDINATOR_SERVICE}.toml"):
             encoded = msgspec.json.encode(supervised_settings.collect_supervised_settings(data))
             HostDisk(copy).write(supervised_settings.SUPERVISED_SETTINGS_FILE, encoded)
         return
@@ -76,7 +77,7 @@ def add_settings_to_copy(data: Path, copy: Path) -> None:
 def explain_unreadable_settings(data: Path) -> str:
     """Return why ``add_settings_to_copy`` leaves out the settings of a production host; empty if it does not."""
     directory = production.find_configuration_directory(data)
-    if directory is not None and (directory / f"{names.FRONT_END_SERVICE}.toml").exists():
+    if directory is not None and presence.exists(directory / f"{names.FRONT_END_SERVICE}.toml"):
         try:
             read_settings(directory.parents[1])
         except (OperatorError, OSError) as error:
@@ -136,7 +137,7 @@ def _list_left_out(
         for field, paths in list_operator_files(name, configuration).items():
             if field not in services[name].files:
                 yield f"{field} of the {name} service, which could not be read from {', '.join(paths)}"
-    if _locate(root, production.KEY_STORE_BACKENDS_FILE).exists():
+    if presence.exists(_locate(root, production.KEY_STORE_BACKENDS_FILE)):
         yield f"the key store service, which needs the libraries in {production.KEY_STORE_BACKENDS_FILE}"
 
 
@@ -150,7 +151,7 @@ def _list_local_edits(edits: Mapping[str, Any], configurations: Mapping[str, Any
 
 
 def _has_service_users(root: Path) -> bool:
-    return (root / "etc/passwd").exists() and "keystead-metrics" in production.read_unix_accounts(root).users
+    return presence.exists(root / "etc/passwd") and "keystead-metrics" in production.read_unix_accounts(root).users
 
 
 def _locate(root: Path, path: Path | str) -> Path:

@@ -34,6 +34,7 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
 from keystead.persistence.engines import sqlite
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
 
@@ -226,5 +227,5 @@ def read_other_backups(data: Path) -> dict[str, Verdict]:
 def read_encrypted_store_files(data: Path) -> Iterator[tuple[str, bytes]]:
     """Yield the name and content of each sealed store in a data directory."""
     for name, service in OWNERS_OF_ENCRYPTED_FILES.items():
-        if (path := data / service / format_sealed_file_name(name)).exists():
+        if presence.exists(path := data / service / format_sealed_file_name(name)):
             yield name, path.read_bytes()

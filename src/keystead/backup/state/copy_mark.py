@@ -21,6 +21,7 @@ from keystead.host.advice import format_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 
 RESTORED_PLACE: Final = b"null"
@@ -157,7 +158,7 @@ def prepare_move(data: Path) -> None:
 
 
 def _list_service_directories(data: Path) -> list[Path]:
-    devices = sorted(data.glob(f"{service_names.HSM_SERVICE_PREFIX}-*"))
+    devices = sorted(presence.glob(data, f"{service_names.HSM_SERVICE_PREFIX}-*"))
     candidates = [data / service_names.COORDINATOR_SERVICE, data / service_names.KEY_STORE_SERVICE, *devices]
     return list(filter(os.path.isdir, candidates))
 

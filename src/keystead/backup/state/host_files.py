@@ -18,6 +18,7 @@ from keystead.persistence.database import Database
 from keystead.persistence.domain import domain_directory
 from keystead.persistence.stores import shared_store
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 
 OWNERS_OF_ENCRYPTED_FILES: Final[Mapping[str, str]] = {
@@ -81,7 +82,7 @@ class HostFiles:
 
         Raises RepositoryUnavailable if they are in the shared database and it cannot be read.
         """
-        names = [name for name, service in OWNERS_OF_ENCRYPTED_FILES.items() if (self._data / service).is_dir()]
+        names = [name for name, service in OWNERS_OF_ENCRYPTED_FILES.items() if presence.is_dir(self._data / service)]
         return {name: sealed for name in names if (sealed := await self._read_sealed_store(name)) is not None}
 
     async def _read_sealed_store(self, name: str) -> bytes | None:
@@ -90,7 +91,7 @@ class HostFiles:
         directory = self._store_source / OWNERS_OF_ENCRYPTED_FILES[name]
         sealed = self._open_disk(directory).read(format_sealed_file_name(name))
         # The key store registry is created with the first key store, but the identity store always exists.
-        if sealed is None and (name == shared_store.IDENTITY_STORE_NAME or not directory.is_dir()):
+        if sealed is None and (name == shared_store.IDENTITY_STORE_NAME or not presence.is_dir(directory)):
             raise FormatError(f"there is no file {directory / format_sealed_file_name(name)}")
         return sealed
 

@@ -10,7 +10,7 @@ from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
 from keystead.core.backup.notices import BackupChoices, OwnNotices
 from keystead.errors import OperatorError
-from keystead.primitives import age
+from keystead.primitives import age, presence
 
 _USUAL_FILES: Final = ("recovery.key", "~/recovery.key")
 """Where the guides leave a key, also after a restore."""
@@ -38,7 +38,7 @@ def record_restoring_key(
 def add_key_file(keys: recovery_keys.WriterKeys, file: Path) -> recovery_keys.WriterKeys:
     """Return the settings with another place in which to look for a recovery key. Pipes are left out."""
     path = str(file.resolve())
-    if path in keys.key_files or not file.is_file() or not path.isprintable():
+    if path in keys.key_files or not presence.is_file(file) or not path.isprintable():
         return keys
     return replace(keys, key_files=(*keys.key_files, path))
 
@@ -62,7 +62,7 @@ def find_keys_on_host(data: Path) -> list[Path]:
     for name in (*recorded, *_USUAL_FILES) if known else ():
         with suppress(OSError, OperatorError, RuntimeError):  # RuntimeError: the user has no home directory
             file = Path(name).expanduser().resolve()
-            if file.is_file():
+            if presence.is_file(file):
                 fingerprint = recovery_keys.compute_fingerprint(recovery_keys.read_recovery_key(file).recipient)
                 # A key that is no longer a recipient still opens the earlier backups.
                 if name in recorded or fingerprint in known:

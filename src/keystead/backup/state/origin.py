@@ -7,6 +7,7 @@ import msgspec
 
 from keystead.host.config.pods import COMMAND_DATA_DIRECTORY
 from keystead.host.config.production import STATE_DIRECTORY
+from keystead.primitives import presence
 
 PLACE_FILE: Final = "place.json"
 """The ``Origin`` at which a service's directory is the original."""
@@ -40,7 +41,9 @@ def identify_origin(data: Path) -> Origin:
     if data == COMMAND_DATA_DIRECTORY:
         data = STATE_DIRECTORY
     try:
-        is_transient = TRANSIENT_MACHINE_ID_FILE.exists() and TRANSIENT_MACHINE_ID_FILE.samefile(MACHINE_ID_FILE)
+        is_transient = presence.exists(TRANSIENT_MACHINE_ID_FILE) and TRANSIENT_MACHINE_ID_FILE.samefile(
+            MACHINE_ID_FILE
+        )
         machine = "" if is_transient else MACHINE_ID_FILE.read_text(errors="replace").strip()
     except OSError:
         machine = ""

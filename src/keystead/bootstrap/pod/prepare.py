@@ -16,6 +16,7 @@ from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io
 from keystead.host.config.pod_values import MAIN_CONFIGURATION_NAME, FetcherValues, PodValues, configure_pod
 from keystead.host.data_directory import INSTALLATION_FILE
+from keystead.primitives import presence
 
 _CONFIGURATION: Final = production.CONFIGURATION_DIRECTORY.relative_to("/")
 _RUNTIME: Final = production.RUNTIME_DIRECTORY.relative_to("/")
@@ -96,7 +97,9 @@ def _prepare_state(
 
 
 def _prepare_backups(root: Path, values: PodValues) -> None:
-    for volume in root.glob("volumes/backup-*"):  # a kubelet would create it with a mode that lets every user write
+    for volume in presence.glob(
+        root, "volumes/backup-*"
+    ):  # a kubelet would create it with a mode that lets every user write
         volumes.create_directory(volume / "private", 0o700)
     if not values.backups:  # the coordinator would go on shipping to its last target
         (root / "volumes/domain" / service_names.COORDINATOR_SERVICE / SETTINGS_FILE).unlink(missing_ok=True)
@@ -147,5 +150,5 @@ def _link_data_directory(data: Path, modules: Iterable[str]) -> None:
 
 
 def _create_link(path: Path, target: Path) -> None:
-    if not path.is_symlink() and not path.exists():
+    if not presence.is_symlink(path) and not presence.exists(path):
         path.symlink_to(target)

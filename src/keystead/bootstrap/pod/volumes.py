@@ -12,6 +12,7 @@ from keystead.host.config import pods
 from keystead.host.safe_paths import require_trusted_link
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 
@@ -23,7 +24,9 @@ _SHARED_DIRECTORY_MODE: Final = 0o2770
 def read_files(directory: Path, prefix: str = "") -> dict[str, bytes]:
     """Return the files of a mounted Secret or ConfigMap whose names have this prefix, without the prefix."""
     return {
-        path.name.removeprefix(prefix): path.read_bytes() for path in directory.glob(f"{prefix}*") if path.is_file()
+        path.name.removeprefix(prefix): path.read_bytes()
+        for path in presence.glob(directory, f"{prefix}*")
+        if presence.is_file(path)
     }
 
 
@@ -48,7 +51,7 @@ def fill_state_volume(
 
     ``has_peer`` says whether another pod could refill the volume. Raises NotFoundError if that is needed and none can.
     """
-    if (volume / _FILLED_MARKER).exists():
+    if presence.exists(volume / _FILLED_MARKER):
         return
     host = pods.format_host_name(service)
     files = read_files(secrets, f"{host}.")
@@ -74,7 +77,7 @@ def _join_pieces(secrets: Path, host: str, piece_index: list[str]) -> dict[str, 
     files = dict.fromkeys(piece_index, b"")
     for number, name in enumerate(piece_index, start=2):
         piece = secrets / pods.PIECE_FILE.format(number=number, host=host)
-        if not piece.exists():
+        if not presence.exists(piece):
             raise NotFoundError(
                 f"the Secret {host}-first-files-{number} is not mounted",
                 f"apply all Secrets, and set firstFilesSecrets to at least {len(piece_index) + 1}",
@@ -86,16 +89,16 @@ def _join_pieces(secrets: Path, host: str, piece_index: list[str]) -> dict[str, 
 def _create_identity_files(volume: Path, service: str, domain: str) -> dict[str, bytes]:
     if service_names.is_security_module_name(service):  # it creates its own keys
         return {service_names.locate_domain_id_file_of_module(service).name: domain.encode()}
-    if (volume / service_names.OPERATOR_KEY_FILE).exists():  # put back by hand, or written before an interruption
+    if presence.exists(volume / service_names.OPERATOR_KEY_FILE):  # put back by hand, or written before an interruption
         return {}
     return generate_key_files(service)
 
 
 def fill_domain_volume(volume: Path, source: Path, recorded_size: bytes | None) -> None:
     """Copy the domain's initial documents to an empty volume; raises NotFoundError if some are not mounted."""
-    if (volume / _FILLED_MARKER).exists():
+    if presence.exists(volume / _FILLED_MARKER):
         return
-    paths = [path for path in source.iterdir() if path.is_file()]
+    paths = [path for path in source.iterdir() if presence.is_file(path)]
     # Version 0.3 and older recorded no size.
     if recorded_size is not None and len(paths) < (size := json.loads(recorded_size))["documents"]:
         raise NotFoundError(
@@ -120,5 +123,5 @@ def share_with_sidecar(directory: Path) -> None:
     create_directory(directory)
     for path in directory.iterdir():
         # A compromised sidecar could leave a link to a secret of the service.
-        if not path.is_symlink() and path.stat().st_uid == os.geteuid():
+        if not presence.is_symlink(path) and path.stat().st_uid == os.geteuid():
             path.chmod(0o660)

@@ -24,6 +24,7 @@ from keystead.host.small_files import read_key_file
 from keystead.host.system import HostDisk
 from keystead.identifiers import Region, is_region
 from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE, DomainDirectory, read_data_format_level
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.modules.session_keeper import OperatorIdentity
 
@@ -66,7 +67,9 @@ def load_pinned_domains(regions: Sequence[schema.RegionConfiguration]) -> dict[R
 
 def _require_migrated(domain: Path) -> None:
     """Raise OperatorError until the coordinator has migrated older data. Without one, the file may be outdated."""
-    has_level = (domain / DATA_FORMAT_LEVEL_FILE).exists() and domain.with_name(COORDINATOR_SERVICE).exists()
+    has_level = presence.exists(domain / DATA_FORMAT_LEVEL_FILE) and presence.exists(
+        domain.with_name(COORDINATOR_SERVICE)
+    )
     if has_level and read_data_format_level(HostDisk(domain)) < MIN_WRITTEN_FORMAT_LEVEL:
         raise OperatorError(
             "the coordinator has not migrated the data of an older version yet",

@@ -2,10 +2,13 @@
 
 from pathlib import Path
 
+from keystead.primitives import presence
 from keystead.transport.unix import UNIX_ADDRESS_SCHEME
 
 
 def find_sockets(pattern: str) -> frozenset[str]:
     """Return the addresses of the sockets that exist now and match a glob pattern."""
     root = Path(Path(pattern).anchor)
-    return frozenset(f"{UNIX_ADDRESS_SCHEME}{path}" for path in root.glob(str(Path(pattern).relative_to(root))))
+    return frozenset(
+        f"{UNIX_ADDRESS_SCHEME}{path}" for path in presence.glob(root, str(Path(pattern).relative_to(root)))
+    )

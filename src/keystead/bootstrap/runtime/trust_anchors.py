@@ -21,6 +21,7 @@ from keystead.host.config.toml_io import load
 from keystead.host.small_files import read_small_file
 from keystead.identifiers import DomainId, Region
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorPublicKey
 
 PARTNER_DOMAIN_POLL_INTERVAL_SECONDS: Final = 0.25
@@ -77,7 +78,7 @@ class TrustedRegions:
 
         Raises OperatorError if the list is invalid, and Refusal or OSError if a domain cannot be loaded.
         """
-        if not self._file.is_file():
+        if not presence.is_file(self._file):
             return
         partners = load(self._file, TrustedRegionsConfiguration).partners
         states = {}

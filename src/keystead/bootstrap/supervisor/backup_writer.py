@@ -11,6 +11,7 @@ from typing import Final
 from keystead.bootstrap.supervisor import children
 from keystead.host import service_names
 from keystead.host.data_directory import LOG_DIRECTORY
+from keystead.primitives import presence
 
 POLL_INTERVAL_SECONDS: Final = 0.5
 REQUEST_PATTERN: Final = f"{service_names.COORDINATOR_SERVICE}/full-backups/*.request"
@@ -22,7 +23,7 @@ async def watch_backup_requests(data: Path, log_file: Path | None = None) -> Non
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         with suppress(OSError):  # the coordinator reports a writer that does not start
-            if any(data.glob(REQUEST_PATTERN)):  # noqa: ASYNC240 - a local directory with a few files
+            if any(presence.glob(data, REQUEST_PATTERN)):
                 await _run_writer(data, log_file or data / LOG_DIRECTORY / "backup.log")
 
 

@@ -42,6 +42,7 @@ from keystead.identifiers import AccountId, DomainId
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, publish_genesis_document
 from keystead.persistence.domain.domain_tokens import is_database_unused
 from keystead.persistence.engines.engine import format_display_name, open_database_context, upgrade
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.signatures import IdentityPublicKey
 from keystead.services.authentication.credentials import CredentialStore
@@ -217,7 +218,9 @@ async def prepare_database(url: str, location: RegionDirectory) -> None:
     genesis_path = location.directory / DOMAIN_DIRECTORY / GENESIS_FILE
     try:
         unfinished = (
-            genesis.verify_genesis_document(genesis_path.read_bytes()).domain_id if genesis_path.exists() else None
+            genesis.verify_genesis_document(genesis_path.read_bytes()).domain_id
+            if presence.exists(genesis_path)
+            else None
         )
         await upgrade(url)
         async with open_database_context(url) as database:
@@ -418,7 +421,7 @@ def _create_standby_authentication_operators(plan: StartupPlan, randomness: Rand
 
 def load_or_create_operator_key(path: Path, name: str, randomness: Randomness) -> OperatorKey:
     """Return the operator key in a file. If there is none, create it, with its public key beside it."""
-    if path.exists():
+    if presence.exists(path):
         return OperatorKey.load(read_key_file(path))
     key = OperatorKey.generate(randomness, f"keystead {name}")
     disk = system.HostDisk(path.parent)

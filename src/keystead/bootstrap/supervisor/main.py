@@ -41,6 +41,7 @@ from keystead.host.plan import StartupPlan
 from keystead.host.startup_time import extend_startup_timeout
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, try_print_lines, try_print_message
+from keystead.primitives import presence
 from keystead.primitives.process_hardening import harden_process
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.monitoring import read_report
@@ -465,7 +466,7 @@ try it in another shell:
   eval "$({program} env --data {shlex.quote(plan.data)})"
   {program} key create hello
   echo it works | {program} encrypt --key hello | {program} decrypt"""
-    if not Path("/bin/sh").exists():  # the container image
+    if not presence.exists(Path("/bin/sh")):  # the container image
         next_steps = "copy the certificate out of this container; see docs/how-to/trial-container.md"
     return f"""\
 keystead is ready ({seconds:.1f} s)

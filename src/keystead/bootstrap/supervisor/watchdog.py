@@ -27,6 +27,7 @@ from keystead.bootstrap.supervisor.children import (
     create_restart_backoff,
     set_parent_death_signal,
 )
+from keystead.primitives import presence
 
 READY_STATUS_BYTE: Final = b"+"
 """Keys are usable. From now on the supervisor is always restarted."""
@@ -147,6 +148,6 @@ def _list_child_pids() -> frozenset[int]:
     """Return the IDs of this process's children, including zombies."""
     return (
         frozenset(map(int, _PROC_CHILD_PIDS_FILE.read_text().split()))
-        if _PROC_CHILD_PIDS_FILE.exists()
+        if presence.exists(_PROC_CHILD_PIDS_FILE)
         else frozenset()
     )

@@ -32,6 +32,7 @@ from keystead.host.volumes import is_mounted_under_own_name
 from keystead.identifiers import parse_arn
 from keystead.output.formatting import format_command
 from keystead.output.result import Dialog, Remark, Result
+from keystead.primitives import presence
 from keystead.primitives.server_certificates import merge_certificates
 
 
@@ -212,7 +213,7 @@ def build_json_of_files(path: Path, profile: Profile) -> dict[str, object]:
 def _is_revoked_profile(store: AccessStore, path: Path, new: Profile) -> bool:
     """Return whether a file is the user's profile for this host, with an access key that has been deleted."""
     try:
-        profile = parse_profile_file(read_file(path).decode()) if path.is_file() else None
+        profile = parse_profile_file(read_file(path).decode()) if presence.is_file(path) else None
     except errors.OperatorError, errors.FormatError, UnicodeDecodeError:
         return False
     if profile is None or (profile.name, profile.endpoint) != (new.name, new.endpoint):

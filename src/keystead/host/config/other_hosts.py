@@ -26,6 +26,7 @@ from keystead.host.service_names import (
     EVENT_READER_SERVICE,
     KEY_STORE_SERVICE,
 )
+from keystead.primitives import presence
 
 DISCOVERED_HOSTS_FILE: Final = "hosts"
 """Name of the file in the domain directory in which the link service lists the other hosts."""
@@ -97,7 +98,7 @@ def load_config_with_peer_addresses[Configuration: msgspec.Struct](
 
 def read_other_hosts(file: Path, domain_directory: Path) -> PeerHostAddresses | None:
     """Return the other hosts of the domain; None if ``file`` does not exist. Raises OperatorError."""
-    if not file.exists():
+    if not presence.exists(file):
         return None
     configured, from_link = load(file, PeerHostAddresses), read_discovered_hosts(domain_directory)
     return configured if from_link is None else replace(configured, hosts=from_link)

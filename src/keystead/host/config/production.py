@@ -18,6 +18,7 @@ from keystead.host import builtin_database, service_names
 from keystead.host.config import schema, service_table
 from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, HostSettings
 from keystead.host.config.toml_io import load
+from keystead.primitives import presence
 
 CONFIGURATION_DIRECTORY: Final = Path("/etc/keystead")
 HOSTS_FILE: Final = CONFIGURATION_DIRECTORY / "hosts.toml"
@@ -261,7 +262,11 @@ def find_configuration_directory(data: Path) -> Path | None:
 def load_configurations(directory: Path, services: Iterable[str]) -> dict[str, Any]:
     """Return the configurations of those of the services that have one; raises OperatorError."""
     files = {name: directory / f"{name}.toml" for name in services}
-    return {name: load(file, SERVICES[name.partition("-")[0]].schema) for name, file in files.items() if file.exists()}
+    return {
+        name: load(file, SERVICES[name.partition("-")[0]].schema)
+        for name, file in files.items()
+        if presence.exists(file)
+    }
 
 
 def list_configurable_services(state: Path) -> list[str]:

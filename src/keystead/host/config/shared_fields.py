@@ -13,6 +13,7 @@ from keystead.errors import OperatorError
 from keystead.host import service_names as names
 from keystead.host.config.production import load_configurations
 from keystead.host.config.toml_io import read_fields
+from keystead.primitives import presence
 
 _RETENTION: Final = ("audit_keep", "audit_share")
 _LISTENER: Final = ("port", "trusted_proxies")
@@ -58,7 +59,7 @@ def encode_fields(configuration: msgspec.Struct) -> dict[str, Any]:
 
 def summarize_settings(directory: Path) -> MonitoringReport:
     """Return a digest of each shared setting in a configuration directory, which needs no privileges."""
-    first_module = min((file.stem for file in directory.glob("module-*.toml")), default="module-1")
+    first_module = min((file.stem for file in presence.glob(directory, "module-*.toml")), default="module-1")
     try:
         configurations = select_configurations(load_configurations(directory, [first_module, *SHARED_FIELDS]))
     except OperatorError:

@@ -36,6 +36,7 @@ from keystead.host.data_directory import (
 from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.system import HostDisk
 from keystead.host.terminal import try_print_message
+from keystead.primitives import presence
 
 _TRUSTED_REGIONS_FILE: Final = RUN_DIRECTORY / "partners.toml"
 """Lists the domains of the host's other regions, for a region's modules."""
@@ -259,7 +260,7 @@ def _apply_edits[Configuration: msgspec.Struct](generated: Configuration, path: 
     In a restored directory, which has no such file yet, the edits come from the backup.
     """
     try:
-        if not path.exists():
+        if not presence.exists(path):
             restored = read_restored_settings(path.parent.parent) or SupervisedSettings()
             edits = restored.edits.get(path.stem, {})
             return replace_fields(generated, {field: edits[field] for field in edits if is_restored(path.stem, field)})

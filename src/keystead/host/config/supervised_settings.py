@@ -15,6 +15,7 @@ from keystead.host.config.toml_io import load, select_non_default_fields
 from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.small_files import read_small_file
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 
 SUPERVISED_SETTINGS_FILE: Final = "up-settings.json"
 """In a backup, and in the directory that is restored from it."""
@@ -58,7 +59,7 @@ def collect_supervised_settings(data: Path) -> SupervisedSettings:
     options = HostDisk(data / RUN_DIRECTORY).read(OPTIONS_FILE)
     if options is not None:
         settings.options = options.decode(errors="replace")
-    for file in sorted((data / RUN_DIRECTORY).glob("*.toml")):
+    for file in sorted(presence.glob(data / RUN_DIRECTORY, "*.toml")):
         process = file.stem
         if service := SERVICES.get(process.partition("-")[0]):
             try:

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.core.protocols.introductions import POSTGRESQL_USER_NAME
+from keystead.primitives import presence
 
 SERVICE_THAT_OWNS_DATABASE: Final = "coordinator"
 """The coordinator upgrades the schema, so it acts as the owner of the database."""
@@ -67,7 +68,9 @@ def find_service_database_user(servers_file: Path, shared_certificate: Path) -> 
     so that switching to per-service users needs no configuration change.
     """
     service, public_directory = shared_certificate.parent.name, servers_file.parent
-    if service not in SERVICES_WITH_DATABASE_ACCESS or not (public_directory / SERVICE_USERS_ENABLED_FILE).exists():
+    if service not in SERVICES_WITH_DATABASE_ACCESS or not presence.exists(
+        public_directory / SERVICE_USERS_ENABLED_FILE
+    ):
         return None
     return format_user_name(service), locate_credentials(public_directory, service)
 

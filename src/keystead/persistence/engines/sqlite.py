@@ -19,6 +19,7 @@ from typing import Any, Final, TypeAlias
 
 from keystead.errors import OperatorError, RepositoryBusy, RepositoryUnavailable
 from keystead.persistence import database, schema
+from keystead.primitives import presence
 
 
 class WriteQueue:
@@ -210,9 +211,9 @@ def require_known_revision(connection: Connection) -> None:
 
 def read_revisions_of_file(path: Path) -> list[str]:
     """Return the recorded schema revisions, oldest first; none without a schema. Raises RepositoryUnavailable."""
-    if not path.exists():
+    if not presence.exists(path):
         return []
-    if Path(f"{path}-journal").exists():  # a process was killed in a change, which only a writer can roll back
+    if presence.exists(Path(f"{path}-journal")):  # a process was killed in a change, which only a writer can roll back
         connect_to_write(path).close()
     with open_read_only(path) as connection:
         return _read_installed_revisions(connection)

@@ -35,6 +35,7 @@ from keystead.core.request_ids import derive_event_id
 from keystead.identifiers import ModuleId
 from keystead.persistence.events.event_counters import COUNTER_SCHEMA, EventTotals, read_totals, update_counters
 from keystead.persistence.events.repeats import REPEATS_SCHEMA, forget_repeats, note_repeats
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 
 _SCHEMA_VERSION: Final = 2
@@ -129,7 +130,7 @@ class EventIndex:
         return database
 
     def _recreate_file(self) -> sqlite3.Connection:
-        for path in self._file.parent.glob(f"{self._file.name}*"):
+        for path in presence.glob(self._file.parent, f"{self._file.name}*"):
             path.unlink()
         with sqlite3.connect(self._file) as database:
             database.execute("PRAGMA auto_vacuum = FULL")  # gives the space of deleted events to the audit trails

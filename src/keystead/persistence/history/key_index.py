@@ -19,6 +19,7 @@ from keystead.identifiers import KeyId
 from keystead.persistence.database import Queries, Transaction, Value
 from keystead.persistence.engines import sqlite
 from keystead.persistence.value_lists import build_placeholders
+from keystead.primitives import presence
 
 INDEX_SUFFIX: Final = ".index"
 _CREATE_TABLES_SQL: Final = """
@@ -122,7 +123,7 @@ def read_current_records(
 
     Raises RepositoryUnavailable.
     """
-    if not path.exists():
+    if not presence.exists(path):
         return None, {}
     with sqlite.open_read_only(path) as connection:
         connection.execute("BEGIN")

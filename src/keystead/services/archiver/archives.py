@@ -13,6 +13,7 @@ from typing import Final
 
 from keystead.core.ports import Disk
 from keystead.errors import PeerUnavailable, TrailBroken
+from keystead.primitives import presence
 
 _TRAIL_NAME_PATTERN: Final = re.compile(r"([0-9a-f]{32})(?:-([1-9][0-9]{0,8}))?")
 _AUDIT_FILE_NAME_PATTERN: Final = re.compile(r"([0-9]{1,16})\.log(\.gz)?")
@@ -132,7 +133,7 @@ class DirectoryArchive(Archive):
 
     def _has_file(self, trail: str, name: str) -> bool:
         self._require_mounted()
-        return (self._directory / trail / name).exists()
+        return presence.exists(self._directory / trail / name)
 
     def _read_file(self, trail: str, name: str, size: int) -> bytes:
         with (self._directory / trail / name).open("rb") as file:
@@ -148,7 +149,7 @@ class DirectoryArchive(Archive):
         """Raise FileNotFoundError while the archive's disk is not mounted. Files below its mount point would vanish."""
         if (point := self._find_missing_volume(self._directory)) is not None:
             raise FileNotFoundError(errno.ENOENT, "the volume that /etc/fstab lists is not mounted", str(point))
-        if not self._directory.is_dir():
+        if not presence.is_dir(self._directory):
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), self.name)
 
 

@@ -17,6 +17,7 @@ from keystead.core.protocols.introductions import POSTGRESQL_USER_NAME, Database
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import PeerUnavailable, Refusal, RepositoryUnavailable
 from keystead.persistence.database import Queries
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 from keystead.services.database import files, former_data, patroni
 from keystead.services.database.client_certificates import ClientCertificates
@@ -331,7 +332,7 @@ class Agent:
             self._disk, files.PATRONI_CONFIG_FILE, msgspec.json.format(msgspec.json.encode(configuration))
         ):
             self._is_reloaded = False
-            for former in {path.name for path in self._folders.own.glob("servers-*.pem")} - {name}:
+            for former in {path.name for path in presence.glob(self._folders.own, "servers-*.pem")} - {name}:
                 self._disk.remove(former)
         addresses = "".join(f"{host.address}:{POSTGRESQL_PORT}\n" for host in self._all_hosts)
         _write_if_changed(self._public, files.SERVER_ADDRESSES_FILE, addresses.encode())

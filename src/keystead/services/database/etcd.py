@@ -18,6 +18,7 @@ from keystead.core.database_hosts import (
 )
 from keystead.core.protocols.introductions import DatabaseHostAnnouncement
 from keystead.errors import PeerUnavailable
+from keystead.primitives import presence
 from keystead.services.database.files import FORCE_NEW_CLUSTER_MARKER_FILE, DatabaseDirectories
 from keystead.services.database.json_client import LOOPBACK, JsonClient
 
@@ -98,8 +99,8 @@ class Etcd:
         """Start etcd unless it is running. Raises PeerUnavailable for a new member that no other host has added yet."""
         if self._process is not None and self._process.returncode is None:
             return
-        has_data = any(self._data.glob("member/wal/*.wal"))
-        self._was_started_alone = (self._folders.own / FORCE_NEW_CLUSTER_MARKER_FILE).exists()
+        has_data = any(presence.glob(self._data, "member/wal/*.wal"))
+        self._was_started_alone = presence.exists(self._folders.own / FORCE_NEW_CLUSTER_MARKER_FILE)
         if self._was_started_alone:
             cluster_arguments = ["--force-new-cluster"] if has_data else []
             cluster_arguments.append(

@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 from keystead.core.clock_gaps import AgeMeter, measure_clock_age
+from keystead.primitives import presence
 
 OLD_DATA_RETENTION_DAYS: Final = 7
 MAX_OLD_DATA_DIRECTORIES: Final = 10
@@ -42,7 +43,7 @@ def list_old_data_directory_paths(folder: Path) -> list[Path]:
 
     A directory that an operator has renamed is not listed, and is therefore never deleted.
     """
-    return sorted(path for path in folder.glob("*") if _OLD_DATA_DIRECTORY_NAME_PATTERN.fullmatch(path.name))
+    return sorted(path for path in presence.glob(folder, "*") if _OLD_DATA_DIRECTORY_NAME_PATTERN.fullmatch(path.name))
 
 
 def list_old_data_directories(folder: Path) -> list[OldDataDirectory]:

@@ -13,6 +13,7 @@ import shlex
 from pathlib import Path
 from typing import Final
 
+from keystead.primitives import presence
 from keystead.services.database.files import DATA_DIRECTORY
 
 _STAGING_DIRECTORY: Final = "skipped-timelines"
@@ -60,7 +61,7 @@ class PostgresqlTimelinePlaceholders:
 
         Call this once the server has been promoted, or follows another primary.
         """
-        for path in self._staging_directory.glob("*.history"):
+        for path in presence.glob(self._staging_directory, "*.history"):
             path.unlink()
 
     def remove_unused_files(self) -> None:
@@ -68,7 +69,7 @@ class PostgresqlTimelinePlaceholders:
 
         Placeholders with lower numbers are kept, because standbys fetch them.
         """
-        for path in sorted(self._wal_directory.glob("*.history"), reverse=True):
+        for path in sorted(presence.glob(self._wal_directory, "*.history"), reverse=True):
             if path.read_bytes() not in {_TIMELINE_PLACEHOLDER_TEXT, b""}:  # a power cut can leave one empty
                 return
             path.unlink()

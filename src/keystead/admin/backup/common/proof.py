@@ -27,6 +27,7 @@ from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines import sqlite
 from keystead.persistence.keys import key_reader
 from keystead.persistence.stores import sealed_file, shared_store
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.security_module.backup_proof import ClosedKeys, ProofInput, ProofOutput
 from keystead.services.security_module.state import module_file
@@ -71,7 +72,9 @@ def prove_backup(
     modules = {name: files for name, files in modules.items() if files.keys() - {module_file.FILE_NAME}}
     if not modules:
         return ProofResult(Proof.CHECKED)
-    documents = {path.name: path.read_bytes() for path in (directory / DOMAIN_DIRECTORY).iterdir() if path.is_file()}
+    documents = {
+        path.name: path.read_bytes() for path in (directory / DOMAIN_DIRECTORY).iterdir() if presence.is_file(path)
+    }
     records = encode_records(directory / database, dialog)
     return prove_keys(ProofInput(bytes.fromhex(domain), documents, modules), records)
 
@@ -141,7 +144,7 @@ def find_damaged_secret(directory: Path) -> str:
 
 def find_damaged_operator_key(directory: Path) -> str:
     """Return which service's operator key is unusable; empty if none is."""
-    for path in sorted(directory.glob(f"*/{service_names.OPERATOR_KEY_FILE}")):
+    for path in sorted(presence.glob(directory, f"*/{service_names.OPERATOR_KEY_FILE}")):
         if path.parent.name != service_names.FIRST_HUMAN_OPERATOR_NAME:  # a person may have set a passphrase
             try:
                 load_operator_identity(str(path))
@@ -153,12 +156,17 @@ def find_damaged_operator_key(directory: Path) -> str:
 def _is_additional_region(directory: Path) -> bool:
     """Whether a backup has modules of its own, but none of the services that all regions of a host share."""
     shared = (service_names.AUTHENTICATION_SERVICE, service_names.FRONT_END_SERVICE)
-    return any(directory.glob("module-*")) and not any((directory / service).exists() for service in shared)
+    return any(presence.glob(directory, "module-*")) and not any(
+        presence.exists(directory / service) for service in shared
+    )
 
 
 def read_module_files(directory: Path) -> dict[str, bytes]:
     """Return a module's sealed file and root secrets, by file name."""
-    paths = [*directory.glob(module_file.FILE_NAME), *directory.glob(service_names.ROOT_SECRET_FILE_PATTERN)]
+    paths = [
+        *presence.glob(directory, module_file.FILE_NAME),
+        *presence.glob(directory, service_names.ROOT_SECRET_FILE_PATTERN),
+    ]
     return {path.name: path.read_bytes() for path in paths}
 
 

@@ -15,6 +15,7 @@ from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, find_shared_ser
 from keystead.host.service_names import STORAGE_SERVICE
 from keystead.output.formatting import format_time
 from keystead.output.result import Remark
+from keystead.primitives import presence
 
 _DOCS_PATH: Final = "docs/how-to/store-objects.md"
 OWN_STORAGE_FINDING: Final = Finding(
@@ -35,10 +36,10 @@ def is_own_storage(data: Path, s3: state_files.S3Settings | None) -> bool:
 
 def find_missing_objects(restored: Path, against: Path | None) -> list[Remark]:
     """Return a warning unless a restored installation is known to have had no storage service."""
-    if against is not None and (objects := against / OBJECT_STORE_DIRECTORY).is_dir():
+    if against is not None and presence.is_dir(objects := against / OBJECT_STORE_DIRECTORY):
         return [Remark(f"stored objects are not in a backup: copy the directory {objects}; see {_DOCS_PATH}")]
     store = _try_to_read_identity_store(restored)
-    has_own_service = any(restored.glob(f"{STORAGE_SERVICE}/*"))
+    has_own_service = any(presence.glob(restored, f"{STORAGE_SERVICE}/*"))
     if store is not None and not store.storage and not has_own_service:
         return []
     return [Remark(f"stored objects are not in a backup; see {_DOCS_PATH}")]

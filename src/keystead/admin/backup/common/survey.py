@@ -17,7 +17,7 @@ from keystead.core.backup.segments import derive_stream_id
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UnreachableError
 from keystead.output.progress import show_progress
 from keystead.output.result import Dialog
-from keystead.primitives import age
+from keystead.primitives import age, presence
 
 _AFTER_ALL_NAMES: Final = "~"
 
@@ -196,7 +196,7 @@ def find_surrounding_target(source: ReplayOptions) -> Path:
 
 def is_single_file(source: ReplayOptions) -> bool:
     """Whether the operator has named one encrypted backup instead of a target."""
-    return source.s3 is None and Path(source.target).is_file()
+    return source.s3 is None and presence.is_file(Path(source.target))
 
 
 def build_target_error(name: str, error: OSError | PeerUnavailable) -> OperatorError:

@@ -40,6 +40,7 @@ from keystead.host.os_errors import convert_os_error
 from keystead.host.safe_paths import EXCLUSIVE_CREATE_FLAGS, read_regular_file
 from keystead.host.system import HostDisk
 from keystead.output.result import Dialog
+from keystead.primitives import presence
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 _PIECE_BYTES: Final = 1024 * 1024
@@ -118,7 +119,7 @@ def encrypt_and_prove(
         sha256=digest,
         domain_version=manifest.version,
         domain_keys=tuple(manifest.domain_keys),
-        has_root_secrets=manifest.has_root_secrets or any(copy.directory.glob(f"module-*/{PART_FILE}")),
+        has_root_secrets=manifest.has_root_secrets or any(presence.glob(copy.directory, f"module-*/{PART_FILE}")),
         keys_digest=keys.digest,
         recipients=keys.fingerprints,
         proof=result.proof,

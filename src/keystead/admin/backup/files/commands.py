@@ -53,6 +53,7 @@ from keystead.host.exit_status import ExitStatus
 from keystead.host.restore_marker import find_work_directory
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Dialog, Remark, Result
+from keystead.primitives import presence
 
 _PLAINTEXT_ROOT_SLOTS_WARNING = (
     "the backup contains unencrypted root slots and credentials: anyone who has it can decrypt every key"
@@ -173,7 +174,7 @@ def _read_last_settings(copy: Path, source: ReplayOptions, directory: DirectoryS
     store = SegmentStore(directory, start.stream_key)
     with convert_target_errors(source), create_temporary_directory(copy.parent) as scratch:
         for name in (DOMAIN_DIRECTORY.name, *OWNERS_OF_ENCRYPTED_FILES.values()):
-            if (copy / name).is_dir():
+            if presence.is_dir(copy / name):
                 shutil.copytree(copy / name, scratch / name)
         return contents.read_later_settings(scratch, store.read_each(store.list_numbers(start.segment.number)))
 

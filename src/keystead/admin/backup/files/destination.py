@@ -15,6 +15,7 @@ from keystead.host.open_directories import open_directory
 from keystead.host.output_file import require_unused_path
 from keystead.host.waiting import poll
 from keystead.output.result import Dialog
+from keystead.primitives import presence
 
 _REMOTE_NAME_PATTERN: Final = re.compile(r"[^/]*:")
 """A URL, or a file on another host as scp and rsync name it."""
@@ -35,13 +36,13 @@ def parse_destination(to: str, data: Path) -> Destination:
     if not to:
         raise UsageError("--to is empty", "name a directory or a file")
     path = Path(to).absolute()
-    if not path.is_dir() and _REMOTE_NAME_PATTERN.match(to):
+    if not presence.is_dir(path) and _REMOTE_NAME_PATTERN.match(to):
         # The value is not repeated, because a URL may contain a password.
         raise UsageError(
             "--to names another host or a bucket, but a copy is written only to a local path",
             "mount that storage, or move the copy there afterwards. For a local name with a colon, begin with ./",
         )
-    if path.is_dir():
+    if presence.is_dir(path):
         require_target_directory(path, data)
         return Destination(path)
     volumes.require_mounted(path)
@@ -97,6 +98,6 @@ def refuse_recovery_key_inside(directory: Path, keys: recovery_keys.WriterKeys) 
 
 def _read_fingerprint(file: Path) -> str | None:
     with suppress(OSError, OperatorError):
-        if file.is_file() and file.stat().st_size <= _MAX_RECOVERY_KEY_BYTES:
+        if presence.is_file(file) and file.stat().st_size <= _MAX_RECOVERY_KEY_BYTES:
             return recovery_keys.compute_fingerprint(recovery_keys.read_recovery_key(file).recipient)
     return None

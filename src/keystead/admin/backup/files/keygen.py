@@ -10,6 +10,7 @@ from keystead.backup.full import recovery_keys
 from keystead.backup.state.known_keys import add_key_file
 from keystead.errors import ForbiddenError
 from keystead.output.result import Dialog, Remark, Result
+from keystead.primitives import presence
 
 
 def write_keys_file(
@@ -19,7 +20,7 @@ def write_keys_file(
     if os.path.lexists(output) or output.resolve() in {file.resolve() for file in recovery_files}:
         raise ForbiddenError(f"{output} is already in use", "choose another file with --output")
     for file in recovery_files:
-        if file.is_file():  # a pipe can be read only once
+        if presence.is_file(file):  # a pipe can be read only once
             recovery_key_guard.refuse_key_replaced_on_this_host(file)
         elif not is_new_key_wanted:
             recovery_key_guard.refuse_missing_file_on_this_host(file)

@@ -40,6 +40,7 @@ from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.history import journal
 from keystead.persistence.stores import drill_log
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 
 _HOST_KEY_FILE: Final = f"{service_names.locate_operator_key(service_names.AUTHENTICATION_SERVICE)}.pub"
@@ -72,7 +73,9 @@ class BackupFiles(msgspec.Struct, frozen=True, kw_only=True):
 
     def list_names(self) -> list[str]:
         """Return the backups of every writer, oldest first."""
-        return sorted(file.name for file in self.directory.glob(job_names.NAME_GLOB) if _has_own_content(file))
+        return sorted(
+            file.name for file in presence.glob(self.directory, job_names.NAME_GLOB) if _has_own_content(file)
+        )
 
 
 class RetentionPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -140,7 +143,7 @@ def choose_new_name(files: BackupFiles) -> str:
     After the clock was set back, ``--keep`` would otherwise delete the new backup as the oldest.
     """
     recorded = [name for name in files.records if name.endswith(files.own_ending)]
-    present = [file.name for file in files.directory.glob(job_names.NAME_GLOB)]
+    present = [file.name for file in presence.glob(files.directory, job_names.NAME_GLOB)]
     earlier = filter(None, map(job_names.parse_name, (*recorded, *present)))
     time = max([HostClock().now(), *(name.time + 1000 for name in earlier)])
     return job_names.format_name(time, files.own_ending)
@@ -217,7 +220,7 @@ def _delete_files(files: BackupFiles, plan: RetentionPlan, builder: ResultBuilde
 
 def _delete_partial_files(files: BackupFiles) -> None:
     """Delete what a command left when it was killed while it stored an earlier copy."""
-    for file in files.directory.glob(TEMPORARY_NAME.format("*")):
+    for file in presence.glob(files.directory, TEMPORARY_NAME.format("*")):
         with suppress(FileNotFoundError):  # another host has just finished it
             if files.keep and HostClock().now() - 1000 * file.lstat().st_mtime > _ABANDONED_AFTER_MS:
                 file.unlink()
@@ -226,11 +229,11 @@ def _delete_partial_files(files: BackupFiles) -> None:
 def _has_own_content(entry: Path) -> bool:
     """Whether an entry may count as a backup. Otherwise ``--keep`` could spare it, and delete a real one instead."""
     try:
-        if not entry.is_file() or entry.stat().st_size == 0:
+        if not presence.is_file(entry) or entry.stat().st_size == 0:
             return False
     except OSError:  # such as a link into a directory that this user may not read
         return False
-    return not entry.is_symlink() or entry.resolve().parent != entry.parent.resolve()
+    return not presence.is_symlink(entry) or entry.resolve().parent != entry.parent.resolve()
 
 
 def _read_host_key(data: Path) -> bytes:

@@ -41,6 +41,7 @@ from keystead.host.exit_status import ExitStatus
 from keystead.host.open_directories import open_directory
 from keystead.host.output_file import create_output_file, require_unused_path
 from keystead.output.result import Dialog, Remark, Result
+from keystead.primitives import presence
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 _NAME_TAKEN_ADVICE: Final = "another command has just written it; run this one again"
@@ -217,7 +218,7 @@ def _describe_problem(problem: str, step: str, status: ExitStatus) -> Result:
 
 
 def _find_limits(data: Path, directory: Path) -> Iterator[Remark]:
-    if (objects := data / OBJECT_STORE_DIRECTORY).is_dir():
+    if presence.is_dir(objects := data / OBJECT_STORE_DIRECTORY):
         yield Remark(
             f"the backup does not contain stored objects, which are in {objects}; see docs/how-to/store-objects.md"
         )

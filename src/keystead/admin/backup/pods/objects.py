@@ -19,7 +19,7 @@ from keystead.errors import NotFoundError
 from keystead.host import service_names
 from keystead.host.config import pods
 from keystead.output.result import Dialog
-from keystead.primitives import age
+from keystead.primitives import age, presence
 from keystead.primitives.digest import sha256
 
 OBJECTS_FILE: Final = "kubernetes.json"
@@ -66,7 +66,7 @@ def store_objects(copy: Path, objects: Objects) -> None:
 def read_stored_objects(data: Path) -> Objects | None:
     """Return the objects in a restored directory; None if it is from another kind of backup."""
     file = data / OBJECTS_FILE
-    return decode_state_file(OBJECTS_FILE, file.read_bytes(), Objects) if file.exists() else None
+    return decode_state_file(OBJECTS_FILE, file.read_bytes(), Objects) if presence.exists(file) else None
 
 
 def prepare_backups(data: Path, identities: Sequence[age.Identity]) -> dict[str, Any]:
@@ -77,7 +77,7 @@ def prepare_backups(data: Path, identities: Sequence[age.Identity]) -> dict[str,
     for identity in identities:
         recipients = recovery_keys.add_recipient(recipients, identity)
     secret = keys.WriterSecret(recipients, predecessors=read_predecessors(data))
-    for directory in (*data.glob("module-*"), data / service_names.AUTHENTICATION_SERVICE):
+    for directory in (*presence.glob(data, "module-*"), data / service_names.AUTHENTICATION_SERVICE):
         keys.write_pin(directory, secret.build_pin(directory.name))
     return build_writer_secret(secret)
 

@@ -25,6 +25,7 @@ from keystead.host.safe_paths import read_regular_file
 from keystead.host.system import HostDisk
 from keystead.output.result import Dialog
 from keystead.persistence.stores import sealed_file, shared_store
+from keystead.primitives import presence
 from keystead.services.security_module.backup_proof import ProofInput
 
 IDENTITY_STORE_FILE: Final = sealed_file.format_sealed_file_name(shared_store.IDENTITY_STORE_NAME)
@@ -95,7 +96,7 @@ def _read_volume(volume: Path) -> dict[str, bytes]:
     """Return a consistent snapshot, so that a module's state file matches its root secret."""
     previous = None
     for _ in range(_MAX_READ_ATTEMPTS):
-        paths = [path for path in volume.glob("[!.]*") if path.is_file() and path.suffix != ".new"]
+        paths = [path for path in presence.glob(volume, "[!.]*") if presence.is_file(path) and path.suffix != ".new"]
         files = {path.name: read_regular_file(path) for path in paths if path.name not in _LEFT_OUT_FILES}
         if files == previous:
             return files

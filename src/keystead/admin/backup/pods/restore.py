@@ -32,6 +32,7 @@ from keystead.host.data_directory import INSTALLATION_FILE, SQLITE_FILE
 from keystead.host.exit_status import ExitStatus
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines import copying, engine, sqlite
+from keystead.primitives import presence
 
 _GUIDE: Final = "docs/how-to/kubernetes-restore.md"
 _MAX_EARLIER_BACKUPS: Final = 1000
@@ -178,7 +179,7 @@ def _require_backup_of_pods(data: Path) -> objects.Objects:
             "this backup has no Kubernetes objects, because it was not taken for the value backup.target",
             f"restore it without --namespace, and continue with keystead init; see {_GUIDE}",
         )
-    if not any(data.glob(f"module-*/{service_names.ROOT_SECRET_FILE_PATTERN}")):
+    if not any(presence.glob(data, f"module-*/{service_names.ROOT_SECRET_FILE_PATTERN}")):
         raise ForbiddenError("this backup has no root secrets", f"first use the recovery member; see {_GUIDE}")
     return stored
 
@@ -217,7 +218,10 @@ def _build_first_files(data: Path, modules: tuple[str, ...], builder: ResultBuil
     for service in (*modules, *pods.AUTHENTICATION_SERVICES):
         # Only the first authentication service's store has the changes since the full backup.
         files = read_files(data / pods.get_canonical_service_name(service))
-        files |= {path.name: path.read_bytes() for path in data.glob(f"{service}/{service_names.OPERATOR_KEY_FILE}*")}
+        files |= {
+            path.name: path.read_bytes()
+            for path in presence.glob(data, f"{service}/{service_names.OPERATOR_KEY_FILE}*")
+        }
         if files:
             yield from kubernetes.build_first_files(service, files)
         else:
@@ -228,7 +232,9 @@ def _fill_database(data: Path, url: str, dialog: Dialog) -> None:
     if require_installation(data).repository is not None:  # adopted
         return
     directory = data.absolute() / service_names.COORDINATOR_SERVICE
-    url = production.add_credentials_to_url(url, directory if (directory / production.PASSWORD_FILE).exists() else None)
+    url = production.add_credentials_to_url(
+        url, directory if presence.exists(directory / production.PASSWORD_FILE) else None
+    )
     try:
         sqlite.upgrade(data / SQLITE_FILE)
         count = asyncio.run(copying.move_to_postgresql(data / SQLITE_FILE, url))

@@ -39,6 +39,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.system import HostClock, HostDisk
 from keystead.output.result import Dialog, Remark
 from keystead.persistence.domain.domain_directory import read_data_format_level
+from keystead.primitives import presence
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork
 
@@ -104,7 +105,7 @@ class WriterService:
         if read_data_format_level(HostDisk(self._data / DOMAIN_DIRECTORY)) < MIN_WRITTEN_FORMAT_LEVEL:
             raise OperatorError("backups wait for the coordinator to start", format_command("status"))
         file = self._root / _SECRET_FILE
-        if not file.exists():
+        if not presence.exists(file):
             raise NotFoundError(
                 "backups have no recovery key", format_command("backup", "setup", "--recovery-key", "FILE")
             )
@@ -112,14 +113,14 @@ class WriterService:
 
     def _build_settings(self, secret: keys.WriterSecret) -> BackupSettings:
         target, file = self._values.target, self._root / _BUCKET_FILE
-        if "://" in target and not file.exists():
+        if "://" in target and not presence.exists(file):
             raise NotFoundError(
                 f"{target} needs credentials",
                 f"put {file.name} into the Secret keystead-bucket, or the one in backup.bucketSecret",
             )
-        s3 = read_s3_settings(file if file.exists() else None)
+        s3 = read_s3_settings(file if presence.exists(file) else None)
         # A Secret has no directories, whatever path the certificate had on the operator's computer.
-        if s3 and s3.ca_bundle and (bundle := file.absolute().with_name(Path(s3.ca_bundle).name)).exists():
+        if s3 and s3.ca_bundle and presence.exists(bundle := file.absolute().with_name(Path(s3.ca_bundle).name)):
             s3 = dataclasses.replace(s3, ca_bundle=str(bundle))
         return BackupSettings(secret.stream_key, target, s3, HostClock().now(), origin=identify_origin(self._data))
 

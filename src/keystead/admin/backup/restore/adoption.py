@@ -27,6 +27,7 @@ from keystead.output.result import Remark
 from keystead.persistence.engines import engine, preflight
 from keystead.persistence.engines.database_copy import copy_database
 from keystead.persistence.locking.lease import find_running_holders
+from keystead.primitives import presence
 
 
 class Survivor(msgspec.Struct, frozen=True):
@@ -86,7 +87,7 @@ def adopt_databases(regions: Sequence[Path], survivor: Survivor | None, data: Pa
     for region, url in adopted.items():
         installation = msgspec.structs.replace(require_installation(region), repository=url)
         DataDirectory(region).replace_installation_record(installation)
-        for path in region.glob(f"{SQLITE_FILE}*"):
+        for path in presence.glob(region, f"{SQLITE_FILE}*"):
             path.unlink()
         builder.add_remarks([Remark(f"{installation.region} keeps its keys in {engine.format_display_name(url)}")])
     if survivor.password is not None and is_staging_directory(data.absolute()):

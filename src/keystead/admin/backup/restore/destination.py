@@ -31,6 +31,7 @@ from keystead.persistence.engines import engine
 from keystead.persistence.engines.sqlite import merge_wal
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.keys import held_keys
+from keystead.primitives import presence
 
 _PUBLIC_FILE_MODE: Final = 0o644
 _MEMORY_DIRECTORY: Final = Path("/run")
@@ -52,10 +53,10 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             yield restored
             hide_from_git(restored)
             record_restore_point(restored)
-            for region in [restored, *restored.glob(f"{REGIONS_DIRECTORY}/*")]:
+            for region in [restored, *presence.glob(restored, f"{REGIONS_DIRECTORY}/*")]:
                 record_restored_version(region)
                 copy_mark.mark_as_restored(region)
-                if (region / SQLITE_FILE).exists():  # an adopted database has lost nothing, and keeps its epoch
+                if presence.exists(region / SQLITE_FILE):  # an adopted database has lost nothing, and keeps its epoch
                     old_copies.migrate_database(region)
                     old_copies.record_migration(region)  # a replay has migrated only the database
                     _start_journal_epoch(region / SQLITE_FILE)
@@ -81,7 +82,7 @@ def move_scratch(scratch: Scratch, directory: Path) -> None:
     (scratch.directory / SQLITE_FILE).unlink()
     for path in sorted([scratch.directory, *scratch.directory.rglob("*")]):
         copy = directory / path.relative_to(scratch.directory)
-        if path.is_dir():
+        if presence.is_dir(path):
             copy.mkdir(mode=0o700, exist_ok=True)
         else:
             write_new_file(copy, path.read_bytes())
@@ -89,10 +90,10 @@ def move_scratch(scratch: Scratch, directory: Path) -> None:
 
 
 def _require_empty(data: Path) -> None:
-    if not data.exists():
+    if not presence.exists(data):
         return
     ignored = (SCRATCH_PREFIX, restore_marker.MARKER_FILE, LOST_AND_FOUND_DIRECTORY)
-    if not data.is_dir() or not all(path.name.startswith(ignored) for path in data.iterdir()):
+    if not presence.is_dir(data) or not all(path.name.startswith(ignored) for path in data.iterdir()):
         raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
 
 

@@ -43,7 +43,7 @@ from keystead.output.formatting import format_command
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.drill_log import update_drill_log
-from keystead.primitives import age
+from keystead.primitives import age, presence
 
 UPLOAD_TIMEOUT_SECONDS: Final = 60.0
 _READ_DELAY_SECONDS: Final = 0.5
@@ -119,7 +119,7 @@ def _find_installation(data: Path) -> tuple[dict[str, Path], list[str]]:
         return list_domains(data), []
     except (OSError, OperatorError) as error:
         with suppress(OSError):
-            if not (data / INSTALLATION_FILE).exists():  # a drill also works on a host without one
+            if not presence.exists(data / INSTALLATION_FILE):  # a drill also works on a host without one
                 return {}, []
         return {}, [f"it is not known whether these are the backups of the installation in {data}: {error}"]
 

@@ -30,7 +30,7 @@ from keystead.host.restore_marker import is_staging_directory
 from keystead.host.system import HostClock
 from keystead.output.formatting import format_command
 from keystead.output.result import Dialog, Remark, Result
-from keystead.primitives import age
+from keystead.primitives import age, presence
 from keystead.primitives.process_hardening import disable_memory_dumps
 
 
@@ -183,7 +183,7 @@ def _name_missing_regions(
 
 def _compare_domains(results: Mapping[Path, Candidate], against: Path, *, dry_run: bool) -> Iterator[Remark]:
     for directory, result in results.items():
-        if directory == Path() or (against / directory).exists():
+        if directory == Path() or presence.exists(against / directory):
             manifest = result.summary.restored_manifest
             for loss in summaries.find_lost_versions(manifest, against / directory, may_be_older=dry_run):
                 yield Remark(f"a restore loses {loss}")

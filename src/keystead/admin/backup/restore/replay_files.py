@@ -20,6 +20,7 @@ from keystead.host.system import HostDisk
 from keystead.identifiers import DomainId, ModuleId
 from keystead.persistence.domain.domain_directory import PENDING_DOMAIN_TOKEN_FILE, DomainDirectory, parse_file_version
 from keystead.persistence.stores import sealed_file
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 
 _NEWER_BACKUP_ADVICE: Final = "later changes need a newer full backup"
@@ -174,10 +175,10 @@ def _list_local_module_ids(directory: Path, state: DomainState) -> set[ModuleId]
     link_key = directory / service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)
     # Member names start with the host's name, which is the operator name of its link service. Modules that were created
     # before the host had a name lack that prefix.
-    link = state.find_operator(load_operator_identity(str(link_key)).operator) if link_key.exists() else None
+    link = state.find_operator(load_operator_identity(str(link_key)).operator) if presence.exists(link_key) else None
     prefix = "" if link is None else f"{link.name}-"
     members = {member.name: member.id for member in state.members}
-    found = (members.get(prefix + path.name) or members.get(path.name) for path in directory.glob("module-*"))
+    found = (members.get(prefix + path.name) or members.get(path.name) for path in presence.glob(directory, "module-*"))
     return set(filter(None, found))
 
 

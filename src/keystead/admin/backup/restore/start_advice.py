@@ -18,6 +18,7 @@ from keystead.host.data_directory import (
 )
 from keystead.host.layout import LayoutName
 from keystead.output.result import Remark, Result
+from keystead.primitives import presence
 
 
 def has_waiting_restore(data: Path) -> bool:
@@ -44,7 +45,7 @@ def advise_start(data: Path, recovery_key: Path = Path("FILE")) -> Result:
     staging = production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY
     is_staged = data.name == staging.name
     remarks: list[Remark] = []
-    if not (data / SETTINGS_FILE).exists():
+    if not presence.exists(data / SETTINGS_FILE):
         remarks += map(Remark, _describe_lost_settings(data, is_production=is_staged))
     elif not is_staged:
         step = f"to replace that host, restore again with --data {staging}"

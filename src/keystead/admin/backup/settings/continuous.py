@@ -44,6 +44,7 @@ from keystead.host.system import HostClock
 from keystead.host.waiting import poll
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines.engine import is_postgresql_url
+from keystead.primitives import presence
 
 FIRST_SEGMENT_TIMEOUT_SECONDS: Final = 30.0
 
@@ -82,7 +83,7 @@ def read_s3_settings(path: Path | None) -> S3Settings | None:
     """Return the settings in a TOML file, or None if no path is given; raises OperatorError."""
     if path is None:
         return None
-    if not path.is_file():
+    if not presence.is_file(path):
         raise NotFoundError(
             f"there is no file {path}", f"check the path after --s3-settings; see {CONTINUOUS_BACKUP_DOCS_PATH}"
         )
@@ -263,7 +264,7 @@ def disable_continuous_backup(data: Path, dialog: Dialog) -> Result:
 
 
 def _stop_backups(data: Path, builder: ResultBuilder) -> None:
-    if not (data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE).exists():
+    if not presence.exists(data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE):
         builder.add_remarks([Remark("continuous backup was already off")])
     predecessors.record_original(data)
     # When backups are set up again, the original must still know which directories it has left.
@@ -280,14 +281,14 @@ def _remove_state_files(data: Path, names: Collection[str]) -> None:
 
 
 def _require_installation(data: Path) -> None:
-    if not (data / service_names.COORDINATOR_SERVICE).is_dir() or DataDirectory(data).read_installation() is None:
+    if not presence.is_dir(data / service_names.COORDINATOR_SERVICE) or DataDirectory(data).read_installation() is None:
         raise build_missing_installation_error(data)
 
 
 def require_target_directory(target: Path, data: Path, *, has_units: bool = False) -> str:
     """Return the real path of a directory for backups; raises OperatorError if it is unfit."""
     volumes.require_mounted(target)
-    if not target.is_dir():
+    if not presence.is_dir(target):
         raise NotFoundError(f"there is no directory {target}", "create or mount it first")
     resolved = target.resolve()
     if resolved.is_relative_to(find_shared_services_directory(data).resolve()):

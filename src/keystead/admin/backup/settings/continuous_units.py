@@ -13,6 +13,7 @@ from keystead.errors import ForbiddenError, UsageError
 from keystead.host import compose
 from keystead.host.config import production
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
+from keystead.primitives import presence
 
 ENCRYPTED_STORE_COPY_DIRECTORY: Final = production.RUNTIME_DIRECTORY / "register-copies"
 """Where systemd puts copies of the encrypted identity store and key store registry for the coordinator."""
@@ -146,7 +147,7 @@ def uninstall_units() -> None:
     """Undo ``install_units``; raises OperatorError."""
     remove_units_that_copy_stores()
     _remove_unit(_WRITER_PATH_UNIT)
-    if systemd_units.BACKUP_DROP_IN.exists():
+    if presence.exists(systemd_units.BACKUP_DROP_IN):
         systemd_units.BACKUP_DROP_IN.unlink()
         _restart_coordinator()
 
@@ -158,7 +159,7 @@ def remove_units_that_copy_stores() -> None:
 
 
 def _remove_unit(unit: str) -> None:
-    if (systemd_units.UNIT_DIRECTORY / unit).exists():
+    if presence.exists(systemd_units.UNIT_DIRECTORY / unit):
         systemd_units.run_command("systemctl", "disable", "--now", unit)
         (systemd_units.UNIT_DIRECTORY / unit).unlink()
 

@@ -31,7 +31,7 @@ from keystead.persistence.domain.backups import read_last_test
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.stores.drill_log import read_backups_of_all_jobs
 from keystead.persistence.stores.stream_reports import read_stream_reports
-from keystead.primitives import age
+from keystead.primitives import age, presence
 
 _NEXT_STEP: Final = (
     "give --recovery-key the key from your safe place, or add --new-recovery-key if you want another one"
@@ -43,7 +43,7 @@ def refuse_missing_file(data: Path, file: Path) -> None:
     if not os.path.lexists(file) and _has_recovery_key(data):
         names = "".join(f" ({fingerprint})" for fingerprint in sorted(list_known_fingerprints(data)))
         step = _NEXT_STEP
-        if (data / recovery_keys.KEYS_FILE).exists():
+        if presence.exists(data / recovery_keys.KEYS_FILE):
             step += ". A setup without --recovery-key keeps this host's keys"
         raise ForbiddenError(f"there is no file {file}, but {data} already has a recovery key{names}", step)
 

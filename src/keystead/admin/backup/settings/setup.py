@@ -60,7 +60,7 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Dialog, Remark, Result
-from keystead.primitives import age
+from keystead.primitives import age, presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import is_listening, parse_socket_path
 
@@ -134,7 +134,7 @@ def set_up_backups(data: Path, options: SetupOptions, dialog: Dialog) -> Result:
         with unfinished_change.track_change(directories, options.list_words(), builder):
             is_finished = _change_regions(directories, action, key, builder)
         builder.add(describe_omissions(data))
-        if is_finished and (data / OBJECT_STORE_DIRECTORY).is_dir():
+        if is_finished and presence.is_dir(data / OBJECT_STORE_DIRECTORY):
             builder.add_remarks([Remark("backups do not contain stored objects; see docs/how-to/store-objects.md")])
     return builder.result
 
@@ -360,7 +360,7 @@ def change_recipients(
 def _load_new_recipient(data: Path, file: Path, dialog: Dialog, *, is_confirmed: bool) -> _GivenKey:
     settings = _require_settings(data)
     target = ReplayOptions(settings.target, settings.s3)
-    if not (is_confirmed or file.exists()):  # before it is created
+    if not (is_confirmed or presence.exists(file)):  # before it is created
         recovery_key_guard.refuse_key_of_one_host(data, None, target, dialog)
     key = _load_key(data, file, settings.target)
     if not is_confirmed:

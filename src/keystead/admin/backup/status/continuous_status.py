@@ -19,6 +19,7 @@ from keystead.host.advice import complete_commands, get_layout
 from keystead.host.layout import LayoutName
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.output.formatting import format_command, format_elapsed
+from keystead.primitives import presence
 
 MAX_LAG_SECONDS: Final = 60
 _CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
@@ -137,8 +138,8 @@ def find_continuous_backup_warnings(data: Path) -> list[Finding]:
     """Return a warning if a restore has switched continuous backup off, and no operator has decided about it since."""
     directory = data / COORDINATOR_SERVICE
     with suppress(OSError):
-        was_enabled = (directory / state_files.REPLAY_START_POSITION_FILE).exists()
-        if was_enabled and not (directory / state_files.SETTINGS_FILE).exists():
+        was_enabled = presence.exists(directory / state_files.REPLAY_START_POSITION_FILE)
+        if was_enabled and not presence.exists(directory / state_files.SETTINGS_FILE):
             what = "continuous backup is off since this host was restored"
             return [Finding("backups-off-since-restore", Severity.WARNING, what, format_setup_command(data))]
     return []

@@ -15,6 +15,7 @@ from keystead.host.config.toml_io import load
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY
 from keystead.host.endpoint import Endpoint
 from keystead.output.formatting import format_command, format_time
+from keystead.primitives import presence
 
 
 def list_uncovered(
@@ -25,9 +26,9 @@ def list_uncovered(
 ) -> list[str]:
     """Return what a restore would not bring back. ``regions`` has the backups of each additional region."""
     uncovered = [f"the region {name}" for name, report in regions.items() if not _is_restored_with(report, first)]
-    if endpoint.storage or (data / OBJECT_STORE_DIRECTORY).is_dir():
+    if endpoint.storage or presence.is_dir(data / OBJECT_STORE_DIRECTORY):
         uncovered.append("stored objects")
-    if (data / service_names.KEY_STORE_SERVICE).is_dir():
+    if presence.is_dir(data / service_names.KEY_STORE_SERVICE):
         uncovered.append("key material in custom key stores")
     uncovered.append("audit trails")
     if configuration := production.find_configuration_directory(data):
@@ -61,7 +62,7 @@ def find_region_problems(
 def find_object_store_warnings(data: Path, log: DrillLog, now: int) -> Iterator[Finding]:
     """Yield a warning while the embedded object store has no copy that an operator has tested lately."""
     store, tried = data / OBJECT_STORE_DIRECTORY, log.objects_tried
-    if store.is_dir() and log.is_due(tried, now):
+    if presence.is_dir(store) and log.is_due(tried, now):
         since = "" if tried is None else f" since {format_time(tried)}"
         what = f"no backup has the stored objects in {store}, and no test of your own copy is recorded{since}"
         record = format_command("backup", "drill", "--record", STORED_OBJECTS, data=data)

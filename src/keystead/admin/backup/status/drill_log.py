@@ -21,6 +21,7 @@ from keystead.output.formatting import format_time
 from keystead.output.result import Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.drill_log import read_drill_log, update_drill_log
+from keystead.primitives import presence
 
 
 class DrillLogReport(msgspec.Struct, frozen=True):
@@ -69,7 +70,7 @@ async def _change_log(
 
 def _declare_drill(name: str, trials: Sequence[Trial], state: DomainState, data: Path) -> Drill:
     now = HostClock().now()
-    others = [STORED_OBJECTS] if (data / OBJECT_STORE_DIRECTORY).is_dir() else []
+    others = [STORED_OBJECTS] if presence.is_dir(data / OBJECT_STORE_DIRECTORY) else []
     if name in others:
         return Drill(NO_MEMBER, state.version, now, name, is_declared=True)
     for trial in trials:

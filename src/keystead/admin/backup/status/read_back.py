@@ -11,6 +11,7 @@ from keystead.errors import OperatorError
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.waiting import poll_async
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 
 TIMEOUT_SECONDS: Final = 20
@@ -64,6 +65,6 @@ async def _read_again(data: Path, backup_bytes: int) -> bool:
         return True
     request_read_back(data)
     async for _ in poll_async(TIMEOUT_SECONDS, interval_seconds=0.05):
-        if not (data / COORDINATOR_SERVICE / READ_BACK_REQUEST_FILE).exists():
+        if not presence.exists(data / COORDINATOR_SERVICE / READ_BACK_REQUEST_FILE):
             return continuous_files.read_target_report(data) != earlier
     return False

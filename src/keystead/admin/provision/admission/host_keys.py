@@ -16,6 +16,7 @@ from keystead.host import service_names
 from keystead.host.config import production
 from keystead.host.data_directory import DataDirectory
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorPublicKey
 
 
@@ -63,8 +64,8 @@ class HostKeys(msgspec.Struct, frozen=True):
 def is_set_up(root: Path) -> bool:
     """Return whether ``keystead init`` or ``keystead join`` has finished."""
     state = prepend_root_directory(root, production.STATE_DIRECTORY)
-    is_joining = (state / production.INSTALL_STAGING_DIRECTORY / join_hosts.JOIN_REQUEST_FILE).exists()
-    return state.is_dir() and not is_joining and DataDirectory(state).read_installation() is not None
+    is_joining = presence.exists(state / production.INSTALL_STAGING_DIRECTORY / join_hosts.JOIN_REQUEST_FILE)
+    return presence.is_dir(state) and not is_joining and DataDirectory(state).read_installation() is not None
 
 
 def read_domain_state(data: Path) -> DomainState:
@@ -79,10 +80,10 @@ def read_host_keys(root: Path) -> HostKeys:
     services = {}
     for service in OPERATOR_PERMISSION_BY_SERVICE:
         key_file = data / service_names.locate_operator_key(service)
-        if service in {*configurations, service_names.HOST_LINK_SERVICE} and key_file.exists():
+        if service in {*configurations, service_names.HOST_LINK_SERVICE} and presence.exists(key_file):
             services[service] = signing.load_service_key(key_file).public_key.to_line()
     file = data / join_hosts.JOIN_REQUEST_FILE
-    application = join_hosts.read_join_request(file)[0] if file.exists() else None
+    application = join_hosts.read_join_request(file)[0] if presence.exists(file) else None
     state = read_domain_state(data)
     name = configurations[service_names.COORDINATOR_SERVICE].name
     address = getattr(configurations.get(service_names.HOST_LINK_SERVICE), "address", "")

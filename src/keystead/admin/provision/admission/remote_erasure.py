@@ -28,6 +28,7 @@ from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.identifiers import DomainKeyId, is_key_id
 from keystead.output.result import Dialog, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.primitives import presence
 
 _MAX_SUPPLIED_RECEIPTS_PER_CALL: Final = 200
 
@@ -77,7 +78,7 @@ def _follow_erasures(
     options: drop.Options,
     dialog: Dialog,
 ) -> Outcome:
-    stems = {file.stem for file in output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}")}
+    stems = {file.stem for file in presence.glob(output, f"*{shred_receipts.RECEIPT_SUFFIX}")}
     filed = {key for key in stems if not key.startswith("mrk-")}  # such a receipt may be from another region
     call = RemoteCall(options, _find_keys_with_complete_receipts(output, domain), filed)
     unsupplied = set(call.known)
@@ -143,7 +144,7 @@ def _confirm_drops(
 
 def _find_keys_with_complete_receipts(output: Path, domain: DomainDirectory) -> set[str]:
     keys = set()
-    for file in output.glob(f"*{shred_receipts.RECEIPT_SUFFIX}"):
+    for file in presence.glob(output, f"*{shred_receipts.RECEIPT_SUFFIX}"):
         with suppress(ForbiddenError):  # it may be another domain's, and is refused only if it is in the way
             if has_complete_receipt(file, domain):
                 keys.add(file.stem)

@@ -44,6 +44,7 @@ from keystead.host.waiting import wait_until_solved
 from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.domain_tokens import SqlTokenRepository
 from keystead.persistence.engines.engine import open_database_context
+from keystead.primitives import presence
 from keystead.transport.clients import coordinator_client
 from keystead.transport.monitoring import read_report
 from keystead.transport.unix import UnixNetwork, parse_socket_path
@@ -309,10 +310,13 @@ class WaitUntilServing(_Step, frozen=True):
             wait_until_solved(self._find_problem, timeout_seconds, f"run {format_command('status')}")
 
     def _find_problem(self) -> str:
-        if _locate_configuration(service_names.DATABASE_AGENT_SERVICE).exists() and not self._has_database_copy():
+        if (
+            presence.exists(_locate_configuration(service_names.DATABASE_AGENT_SERVICE))
+            and not self._has_database_copy()
+        ):
             return "this host has no current copy of the database yet; it needs ports 7602 to 7604 of the other hosts"
         services = (service_names.AUTHENTICATION_SERVICE, service_names.FRONT_END_SERVICE, service_names.KMIP_SERVICE)
-        problems = (_find_service_problem(name) for name in services if _locate_configuration(name).exists())
+        problems = (_find_service_problem(name) for name in services if presence.exists(_locate_configuration(name)))
         return next(filter(None, problems), "")
 
     def _has_database_copy(self) -> bool:
@@ -389,4 +393,4 @@ def _locate_configuration(service: str) -> Path:
 
 
 def _list_devices() -> list[str]:
-    return [file.stem for file in production.CONFIGURATION_DIRECTORY.glob("device-*.toml")]
+    return [file.stem for file in presence.glob(production.CONFIGURATION_DIRECTORY, "device-*.toml")]

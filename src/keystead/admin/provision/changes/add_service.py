@@ -47,6 +47,7 @@ from keystead.host.layout import LayoutName, format_compose_command
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.preview import Preview, announce_preview
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorPublicKey
 
 
@@ -172,7 +173,7 @@ def find_host_name(state: Path, domain: DomainState) -> str:
     The name is found through the public key of the ``link`` service, which connects this host to the others.
     """
     path = state / f"{service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)}.pub"
-    if not path.exists():
+    if not presence.exists(path):
         return ""
     link = domain.find_operator(
         derive_operator_id(OperatorPublicKey.from_line(decode_text(files.read_file_owned_by_service(path))))
@@ -230,7 +231,7 @@ def _plan_configurations(host: _ExistingHost, service: ServiceOptions, options: 
 
 def _check_key_store_backends(root: Path) -> None:
     path = prepend_root_directory(root, production.KEY_STORE_BACKENDS_FILE)
-    if not path.exists():
+    if not presence.exists(path):
         raise NotFoundError(
             f"there is no file {path}",
             "create this file and list your key stores in it; see docs/how-to/custom-key-stores.md",
@@ -296,7 +297,7 @@ def _grant_database_access(host: _ExistingHost, service_name: str) -> None:
 
 
 def _copy_if_missing(host: _ExistingHost, source: Path, service_name: str, name: str) -> None:
-    if not (host.state / service_name / name).exists():
+    if not presence.exists(host.state / service_name / name):
         content = files.read_file_owned_by_service(prepend_root_directory(host.root, source))
         service_files.write_private_file(host.root, service_name, name, content)
 

@@ -25,6 +25,7 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.persistence.emergency_switch import EMERGENCY_FILE, read_expiry
+from keystead.primitives import presence
 from keystead.transport.unix import is_listening
 
 START_TIMEOUT_SECONDS: Final = 120.0
@@ -86,7 +87,7 @@ def turn_off(*, as_json: bool) -> int:
 
 
 def _require_root_on_database_host() -> None:
-    if not DATABASE_AGENT_CONFIG_FILE.exists():
+    if not presence.exists(DATABASE_AGENT_CONFIG_FILE):
         raise NotFoundError(
             "this host does not run the built-in database, so it has no emergency mode",
             "bring back your database's primary, or promote one of its standbys",

@@ -19,6 +19,7 @@ from keystead.host.config.reconfigure import reconfigure
 from keystead.host.service_names import FRONT_END_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 from keystead.primitives.server_certificates import Authority, KeyPair, find_anchor, select_anchors
 from keystead.services.kmip.rsa_certificate import locate_rsa_certificate
 
@@ -68,7 +69,7 @@ def retire_certificates(root: Path) -> None:
     certificate_store.adopt_certificates(root, Certificates(pairs, {}, Trust(everything, kmip)))
     if kmip_server := certificate_store.read_servers(root).get(KMIP_SERVICE):
         rsa_file = locate_rsa_certificate(kmip_server.operator_key)
-        if prepend_root_directory(root, rsa_file).exists():
+        if presence.exists(prepend_root_directory(root, rsa_file)):
             command = format_command("kmip", "add-rsa-certificate", data=existing_host.find_state_directory(root))
             print_message(
                 "warning: KMIP's RSA certificate stays", f"to replace it, remove {rsa_file} and run: {command}"

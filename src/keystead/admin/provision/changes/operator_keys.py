@@ -17,6 +17,7 @@ from keystead.host.advice import format_command
 from keystead.host.setup_record import read_setup_record
 from keystead.host.system import fsync_directory
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 
 
@@ -45,11 +46,11 @@ def list_keys_on_host(data: Path, state: DomainState, root: Path) -> list[Path]:
 def remove_operator_key(root: Path, path: Path, digest_of_copy: str, *, as_json: bool) -> int:
     """Delete an operator's key file if a copy has the same SHA-256 digest; raises OperatorError."""
     data = existing_host.find_state_directory(root)
-    if not path.exists():
+    if not presence.exists(path):
         raise NotFoundError(
             f"there is no file {path}", f"{format_command('status')} lists the operators' keys on this host"
         )
-    if path.is_symlink():
+    if presence.is_symlink(path):
         raise ForbiddenError(f"{path} is a symbolic link, which may lead to the copy", "name the key file itself")
     operator = find_operator_of_key(path, read_domain(DomainDocumentLocation(data=data)).state)
     is_service_key = path.resolve().is_relative_to(data.resolve()) and (

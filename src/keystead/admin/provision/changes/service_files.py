@@ -22,6 +22,7 @@ from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, TLS_KEY_FIL
 from keystead.host.config.toml_edits import edit_text
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.server_certificates import KeyPair
@@ -56,7 +57,7 @@ def write_public_file(root: Path, path: Path, content: bytes) -> None:
 def ensure_operator_key(root: Path, service: str) -> OperatorPublicKey:
     """Return a service's public key, creating its key pair if necessary; raises OperatorError."""
     path = prepend_root_directory(root, production.STATE_DIRECTORY / service_names.locate_operator_key(service))
-    if path.exists():
+    if presence.exists(path):
         try:
             key = OperatorKey.load(files.read_file_owned_by_service(path))
         except FormatError as error:
@@ -89,10 +90,10 @@ def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ..
     """Give a service a TLS certificate if it has none, and copy it to a world-readable location."""
     path = prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE)
     public = production.locate_public_certificate(service)
-    if path.exists():
+    if presence.exists(path):
         write_public_file(root, public, files.read_file_owned_by_service(path))
         return
-    was_removed = prepend_root_directory(root, public).exists()  # that is how an operator asks for a new one
+    was_removed = presence.exists(prepend_root_directory(root, public))  # that is how an operator asks for a new one
     install_pair(root, service, provide_pair(root, service, names, must_be_new=was_removed))
 
 

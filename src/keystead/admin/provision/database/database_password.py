@@ -16,6 +16,7 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import DomainId
 from keystead.persistence.engines.preflight import require_usable_database
+from keystead.primitives import presence
 
 
 def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
@@ -30,13 +31,12 @@ def replace_password(root: Path, source: Path, *, as_json: bool) -> int:
         raise NotFoundError(
             f"there is no production installation of Keystead under {root}", "create one with 'keystead init'"
         )
-    if (
-        installation.repository is None
-        or not (state / service_names.COORDINATOR_SERVICE / production.PASSWORD_FILE).exists()
+    if installation.repository is None or not presence.exists(
+        state / service_names.COORDINATOR_SERVICE / production.PASSWORD_FILE
     ):
         raise ForbiddenError("this host does not use a database password", "see docs/how-to/postgresql.md")
     old_password = _read_password_file(state, service_names.COORDINATOR_SERVICE)
-    changed = [path.parent.name for path in sorted(state.glob(f"*/{production.PASSWORD_FILE}"))]
+    changed = [path.parent.name for path in sorted(presence.glob(state, f"*/{production.PASSWORD_FILE}"))]
     changed = [service for service in changed if _read_password_file(state, service) == old_password]
     with TemporaryDirectory() as directory:
         disk = HostDisk(Path(directory))

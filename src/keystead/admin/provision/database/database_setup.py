@@ -39,7 +39,7 @@ from keystead.host.system import HostDisk, fsync_directory
 from keystead.host.waiting import poll_async
 from keystead.identifiers import DomainId
 from keystead.persistence.engines import postgresql, service_users
-from keystead.primitives import pinned_certificates
+from keystead.primitives import pinned_certificates, presence
 from keystead.services.database import etcd, files, patroni
 from keystead.services.database.json_client import LOOPBACK
 
@@ -92,16 +92,16 @@ def set_up_server(incoming: Path, domain: str, options: HostOptions, *, is_first
     On the first host, also start the server and wait until it accepts connections.
     """
     prepared, clients = incoming / _STAGING_DIRECTORY, list_database_clients(options)
-    if not prepared.exists():
+    if not presence.exists(prepared):
         require_no_server()
-    if not (builtin_database.STATE_DIRECTORY / files.OWN_ADDRESS_AND_CERTIFICATES_FILE).exists():
+    if not presence.exists(builtin_database.STATE_DIRECTORY / files.OWN_ADDRESS_AND_CERTIFICATES_FILE):
         create_server(incoming, prepared, domain, options, clients, is_first=is_first)
     configure_server(incoming, clients, is_first=is_first)
 
 
 def require_no_server() -> None:
     """Raise ForbiddenError if this host has the files of a database server."""
-    if any(builtin_database.STATE_DIRECTORY.glob("*")):
+    if any(presence.glob(builtin_database.STATE_DIRECTORY, "*")):
         raise ForbiddenError(
             f"{builtin_database.STATE_DIRECTORY} has the database of an earlier installation",
             f"stop the old database's systemd units, then move {builtin_database.STATE_DIRECTORY} and "
@@ -124,7 +124,7 @@ def discard_server() -> None:
     """Stop and delete a server that no service has ever used."""
     DATABASE_AGENT_CONFIG_FILE.unlink(missing_ok=True)
     systemd_units.run_command("systemctl", "stop", *DATABASE_SYSTEMD_UNITS)
-    for directory in filter(Path.exists, (builtin_database.STATE_DIRECTORY, builtin_database.PUBLIC_DIRECTORY)):
+    for directory in filter(presence.exists, (builtin_database.STATE_DIRECTORY, builtin_database.PUBLIC_DIRECTORY)):
         shutil.rmtree(directory)
 
 
@@ -140,7 +140,7 @@ def configure_server(data: Path, clients: Collection[str], *, is_first: bool) ->
         folder.chmod(0o755)  # the agent starts before the other files are placed
     shutil.chown(builtin_database.PUBLIC_DIRECTORY, DATABASE_SERVER_COMMON_NAME)
     database_users.issue_missing_certificates(clients)
-    if not DATABASE_AGENT_CONFIG_FILE.exists():
+    if not presence.exists(DATABASE_AGENT_CONFIG_FILE):
         systemd_units.write_public_file(DATABASE_AGENT_CONFIG_FILE, toml_io.dump(_build_agent_configuration()))
     if is_first:
         systemd_units.reload_systemd()
@@ -208,7 +208,7 @@ def _parse_server_address(options: HostOptions) -> str:
 
 def require_patroni() -> None:
     """Raise NotFoundError unless Keystead's own copy of Patroni is installed."""
-    if not Path(patroni.PATRONI_EXECUTABLE).exists():
+    if not presence.exists(Path(patroni.PATRONI_EXECUTABLE)):
         raise NotFoundError(
             f"Patroni is not installed at {patroni.PATRONI_EXECUTABLE}",
             f"run this in a checkout of Keystead: {INSTALL_PATRONI_COMMAND}",
@@ -218,9 +218,11 @@ def require_patroni() -> None:
 def find_postgresql_programs() -> Path:
     """Return the ``bin`` directory of the newest PostgreSQL; raises NotFoundError if it or etcd is not installed."""
     found = [
-        path.parent for path in _POSTGRESQL_VERSIONS_DIRECTORY.glob("*/bin/postgres") if path.parts[-3].isdecimal()
+        path.parent
+        for path in presence.glob(_POSTGRESQL_VERSIONS_DIRECTORY, "*/bin/postgres")
+        if path.parts[-3].isdecimal()
     ]
-    if not (found and Path(etcd.ETCD_EXECUTABLE).exists()):
+    if not (found and presence.exists(Path(etcd.ETCD_EXECUTABLE))):
         raise NotFoundError("etcd or PostgreSQL is not installed on this host", INSTALL_PACKAGES_COMMAND)
     return max(found, key=lambda path: int(path.parent.name))
 
@@ -230,7 +232,7 @@ async def _wait_until_usable(url: str, file: str = files.SERVER_ADDRESSES_FILE) 
     try:
         async with asyncio.timeout(STARTUP_TIMEOUT_SECONDS):
             async for _ in poll_async(math.inf):  # the timeout above also ends a connection attempt that hangs
-                if (builtin_database.PUBLIC_DIRECTORY / file).exists():
+                if presence.exists(builtin_database.PUBLIC_DIRECTORY / file):
                     with suppress(OperatorError, RepositoryUnavailable):  # the user may not exist yet
                         await (await postgresql.connect(url)).close()
                         return

@@ -15,7 +15,7 @@ from keystead.host import builtin_database, open_directories
 from keystead.host.config import production
 from keystead.host.system import HostDisk
 from keystead.persistence.engines import service_users
-from keystead.primitives import pinned_certificates
+from keystead.primitives import pinned_certificates, presence
 from keystead.services.database import files
 
 
@@ -34,7 +34,7 @@ def issue_missing_certificates(services: Collection[str] = ()) -> None:
     ) as directory:
         os.fchmod(directory, 0o755)  # each key has a mode of its own
         for service in sorted({*service_users.SERVICES_THAT_ALWAYS_NEED_DATABASE_USER, *services}):
-            if not service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, service).exists():
+            if not presence.exists(service_users.locate_certificate(builtin_database.PUBLIC_DIRECTORY, service)):
                 _issue_certificate(service, organization, directory)
 
 

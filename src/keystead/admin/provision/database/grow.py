@@ -41,6 +41,7 @@ from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.host.waiting import poll
 from keystead.persistence.engines import engine
 from keystead.persistence.engines.service_users import SERVICES_WITH_DATABASE_ACCESS
+from keystead.primitives import presence
 
 _ROOT: Final = Path("/")
 _STATE: Final = production.STATE_DIRECTORY
@@ -75,7 +76,7 @@ def grow_host(name: str, address: str, database: str | None, password: Path | No
                 raise UnreachableError(
                     f"the keys could not be moved: {error}", "check the free disk space, and run the command again"
                 ) from None
-        if _WORK_DIRECTORY.exists():
+        if presence.exists(_WORK_DIRECTORY):
             _finish(options, switch)
         _require_grown_as_requested(options, database)
     if as_json:
@@ -109,7 +110,7 @@ def _convert(options: HostOptions, switch: DatabaseSwitch) -> None:
     switch.require_old_database()  # before any other copy of the keys is discarded
     changed = plan_configurations(current, options)
     _check_host(options)
-    if _WORK_DIRECTORY.exists():
+    if presence.exists(_WORK_DIRECTORY):
         _discard_preparations(switch)
     database_setup.require_no_server()
     _WORK_DIRECTORY.mkdir(mode=0o700)
@@ -198,7 +199,7 @@ def _send_to_gate(units: Collection[str]) -> None:
 
 
 def _remove_gate(switch: DatabaseSwitch) -> None:
-    for path in systemd_units.UNIT_DIRECTORY.glob(f"keystead-*.service.d/{_GATE_DROP_IN_FILE}"):
+    for path in presence.glob(systemd_units.UNIT_DIRECTORY, f"keystead-*.service.d/{_GATE_DROP_IN_FILE}"):
         path.unlink()
         fsync_directory(path.parent)
     systemd_units.reload_systemd()

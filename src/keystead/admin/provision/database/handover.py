@@ -7,13 +7,14 @@ from typing import Final
 from keystead.admin.provision.database.database_setup import DATABASE_AGENT_CONFIG_FILE
 from keystead.admin.provision.upgrade.database_upgrade import POLL_INTERVAL_SECONDS, PatroniClusterClient
 from keystead.core.database_health import classify_servers, find_any_host_in_state
+from keystead.primitives import presence
 
 HANDOVER_TIMEOUT_SECONDS: Final = 90.0
 
 
 def hand_over_from(leaving: Collection[str]) -> bool | None:
     """Return whether a host that stays has taken over, and can commit; None if the primary is not on one of these."""
-    if not DATABASE_AGENT_CONFIG_FILE.exists():
+    if not presence.exists(DATABASE_AGENT_CONFIG_FILE):
         return None
     cluster = PatroniClusterClient()
     primary, successor = _find_primary_and_successor(cluster)

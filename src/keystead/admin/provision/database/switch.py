@@ -24,6 +24,7 @@ from keystead.host.system import HostDisk, fsync_directory
 from keystead.persistence.domain.domain_tokens import DATABASE_HAS_DOMAIN_SQL
 from keystead.persistence.engines import copying, sqlite
 from keystead.persistence.stores import shared_store
+from keystead.primitives import presence
 
 _STAGED_DIRECTORY: Final = production.CONFIGURATION_DIRECTORY / "growing"
 _GATE_FILE: Final = "gate"
@@ -52,7 +53,7 @@ class DatabaseSwitch:
         """Raise ForbiddenError or RepositoryUnavailable unless the SQLite file has a repository."""
         safe_paths.require_trusted_link(self._source)
         advice = "restore a backup: see docs/how-to/back-up-and-restore.md"
-        if not self._source.exists():
+        if not presence.exists(self._source):
             raise ForbiddenError(f"{self._source} is missing", advice)
         with sqlite.open_read_only(self._source) as connection:
             ((has_domain,),) = connection.execute(DATABASE_HAS_DOMAIN_SQL)
@@ -105,13 +106,13 @@ class DatabaseSwitch:
     def install_staged_files(self) -> None:
         """Durably do after the switch what the gate does."""
         with self.close_gate():
-            for path in self._staged.glob("*.toml"):
+            for path in presence.glob(self._staged, "*.toml"):
                 path.rename(self._staged.parent / path.name)
             fsync_directory(self._staged.parent)
 
     def remove_gate(self) -> None:
         """Remove the gate and any staged files. No unit may use the gate anymore."""
-        if self._staged.exists():
+        if presence.exists(self._staged):
             shutil.rmtree(self._staged)
 
     def remove_old_database(self) -> None:

@@ -37,6 +37,7 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.host.waiting import poll
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.primitives import presence
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 
@@ -301,6 +302,6 @@ def _save_audit_trails(region: str, directory: Path) -> str:
         create_output_file(archive, overwrite=True, advice="repeat this command in another directory") as file,
         tarfile.open(fileobj=file, mode="w") as tar,
     ):
-        for path in sorted(path for pattern in AUDIT_TRAIL_PATTERNS for path in directory.glob(pattern)):
+        for path in sorted(path for pattern in AUDIT_TRAIL_PATTERNS for path in presence.glob(directory, pattern)):
             tar.add(path, path.relative_to(directory))
     return str(archive)

@@ -21,6 +21,7 @@ from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
 from keystead.host.waiting import poll
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport import unix
@@ -47,7 +48,7 @@ def read_keys(directories: Mapping[str, Path]) -> Iterator[ServiceKey]:
     """Yield the key of each service in the regions' directories; raises OperatorError."""
     for region, directory in directories.items():
         for service in SERVICES_WITH_KEYS:
-            if (file := directory / locate_operator_key(service)).exists():
+            if presence.exists(file := directory / locate_operator_key(service)):
                 spare = OperatorKey.generate(SystemRandomness(), f"keystead {service}")
                 yield ServiceKey(region, service, load_service_key(file), spare)
 

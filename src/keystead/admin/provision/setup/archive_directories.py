@@ -16,6 +16,7 @@ from keystead.host import safe_paths, service_names, volumes
 from keystead.host.config import production
 from keystead.host.service_user import list_closed_directories
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 from keystead.services.archiver.archives import filter_valid_trail_names
 
 _SHARED_GROUP: Final = "keystead-archive"
@@ -36,14 +37,14 @@ def prepare_directories(destinations: Iterable[str], root: Path) -> None:
     """Create each directory, take over an empty one, or share that of another host's archiver."""
     archiver = production.describe_state_directory(service_names.AUDIT_ARCHIVER_SERVICE)
     for directory in list_archive_directories(destinations, root):
-        if not directory.parent.is_dir() or volumes.find_missing_volume(directory) is not None:
+        if not presence.is_dir(directory.parent) or volumes.find_missing_volume(directory) is not None:
             print_message(f"the audit trails stay on this disk until {archiver.user} can write to {directory}")
             continue
         accounts = existing_host.read_accounts(root)
         user, group = accounts.look_up_ids(archiver.user, archiver.group)
         shared_group = accounts.groups.get(_SHARED_GROUP, group)
         # Another user who controls the path could have root hand over any empty directory.
-        if not safe_paths.resolve_safely(directory.parent).risk and not directory.is_symlink():
+        if not safe_paths.resolve_safely(directory.parent).risk and not presence.is_symlink(directory):
             with suppress(OSError):  # a share may refuse each step; the message below says what to do
                 directory.mkdir(mode=0o750, exist_ok=True)
                 _grant_access(directory, user, group, shared_group)
@@ -52,7 +53,7 @@ def prepare_directories(destinations: Iterable[str], root: Path) -> None:
                 f"the audit trails stay on this disk until {archiver.user} can reach {directory}",
                 f"let that user in with: chmod go+x {shlex.join(closed)}",
             )
-        if not directory.is_dir() or not _is_writable(directory.stat(), user, {group, shared_group}):
+        if not presence.is_dir(directory) or not _is_writable(directory.stat(), user, {group, shared_group}):
             quoted = shlex.quote(str(directory))
             print_message(
                 f"the audit trails stay on this disk unless {archiver.user} can write to {directory}",

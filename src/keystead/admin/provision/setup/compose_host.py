@@ -26,7 +26,7 @@ from keystead.host.layout import COMPOSE_DIRECTORY_VARIABLE
 from keystead.host.service_names import FRONT_END_SERVICE, is_security_module_name
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
-from keystead.primitives import process_hardening, seccomp, secret
+from keystead.primitives import presence, process_hardening, seccomp, secret
 
 _OPERATOR_VOLUME: Final = Path("/operator")
 _DATABASE_URL: Final = "postgresql://keystead@/keystead?host=/run/postgresql"
@@ -49,7 +49,7 @@ def initialize_containers(
     """Like ``initialize_host``. The variables also apply to a host that is already set up."""
     state = options.state_directory
     incoming = state / production.INSTALL_STAGING_DIRECTORY
-    is_new = not (state / INSTALLATION_FILE).exists()
+    is_new = not presence.exists(state / INSTALLATION_FILE)
     options = add_defaults(options, os.environ, read_settings_file(incoming) or InstallationSettings())
     missing = list_missing_protections() if options.strict else []
     refusal = process_hardening.build_strict_error(missing, f"run: {compose.format_waiver()}")
@@ -124,7 +124,9 @@ def _restore_variables(incoming: Path, present: Mapping[str, str]) -> dict[str, 
         print_message(f"warning: the original also had these variables in .env: {' '.join(_format_lines(lacking))}")
         return lacking
     files = lacking.pop("COMPOSE_FILE", "").split(":")
-    if kept := [file for file in files if Path(directory, file).is_file()]:  # Compose fails without one of its files
+    if kept := [
+        file for file in files if presence.is_file(Path(directory, file))
+    ]:  # Compose fails without one of its files
         lacking["COMPOSE_FILE"] = ":".join(kept)
     if lost := ", ".join(file for file in files if file and file not in kept):
         print_message(f"warning: this host lacks the original's {lost}")

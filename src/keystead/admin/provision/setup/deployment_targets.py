@@ -32,6 +32,7 @@ from keystead.output import formatting
 from keystead.output.printing import TerminalDialog
 from keystead.persistence.engines import sqlite
 from keystead.persistence.engines.copying import move_to_postgresql
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.server_certificates import create_server_certificate
 
@@ -228,13 +229,13 @@ class ContainerTarget(_SingleHostTarget):
         self, incoming: Path, installation: Installation, settings: production.ProductionSettings, options: HostOptions
     ) -> ProvisionedHost:
         """Install the files. Modules without a container, such as those of a recovery, take the unused ones."""
-        volumes = sorted(path.name for path in options.state_directory.glob("module-*"))
+        volumes = sorted(path.name for path in presence.glob(options.state_directory, "module-*"))
         unused = [name for name in volumes if name not in settings.modules]
         without_volume = [name for name in settings.modules if name not in volumes]
         new_names = dict(zip(without_volume, unused, strict=False))
         for former, name in new_names.items():
-            if (incoming / former).is_dir():
-                if (incoming / name).exists():  # the files of a lost module
+            if presence.is_dir(incoming / former):
+                if presence.exists(incoming / name):  # the files of a lost module
                     (incoming / name).rename(incoming / f"former-{name}")
                 (incoming / former).rename(incoming / name)
         modules = {new_names.get(name, name): in_memory for name, in_memory in settings.modules.items()}
@@ -365,7 +366,7 @@ def _check_database_files(database: str, root: Path) -> None:
                     f"{path} is relative, but the services run in another directory",
                     f"give an absolute path as {option}",
                 )
-            if not install_files.prepend_root_directory(root, path).exists():
+            if not presence.exists(install_files.prepend_root_directory(root, path)):
                 raise NotFoundError(
                     f"there is no file {path}, but the database URL refers to it",
                     "copy the file to that path, or correct the URL",
@@ -430,7 +431,7 @@ def _write_drop_in(root: Path, location: str, text: str) -> None:
 
 
 def _write_if_missing(path: Path, text: str) -> None:
-    if path.exists():
+    if presence.exists(path):
         terminal.print_message(f"{path} already exists and was not changed")
     else:
         HostDisk(path.parent, public=True).write(path.name, text.encode())

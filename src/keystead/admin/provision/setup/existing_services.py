@@ -11,6 +11,7 @@ from keystead.errors import OperatorError
 from keystead.host import service_names as names
 from keystead.host.config.production import DeploymentLayout
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 
 
 def keep_existing_services(incoming: Path, options: HostOptions) -> HostOptions:
@@ -22,7 +23,7 @@ def keep_existing_services(incoming: Path, options: HostOptions) -> HostOptions:
         return options
     # An interrupted command may have moved a service's files already.
     places = (incoming, options.state_directory)
-    used = {path.parent.name for place in places for path in place.glob("*/*")}
+    used = {path.parent.name for place in places for path in presence.glob(place, "*/*")}
     has_identity = _is_identity_service_listed(incoming, options.state_directory)
     # With the operator's certificate for the front end, the identity service needs another one.
     keeps_identity = options.identity or (has_identity and options.tls_cert is None)
@@ -49,5 +50,5 @@ def _is_identity_service_listed(incoming: Path, state: Path) -> bool:
     try:
         domain = read_domain(DomainDocumentLocation(data=incoming)).state
     except OperatorError:  # an interrupted command has moved the documents
-        return any(key.exists() for key in keys)
+        return any(presence.exists(key) for key in keys)
     return any(operator_keys.find_operator_of_key(key, domain) is not None for key in keys)

@@ -19,7 +19,7 @@ from keystead.host.config import production
 from keystead.host.state_volume import require_state_volume
 from keystead.host.terminal import print_message
 from keystead.persistence.engines import sqlite
-from keystead.primitives import process_hardening, seccomp, secret
+from keystead.primitives import presence, process_hardening, seccomp, secret
 
 _SYSTEMD_PROCESS_ID: Final = 1
 
@@ -58,7 +58,7 @@ def _list_checks(options: HostOptions, *, starts_later: bool) -> Iterator[Callab
     if options.start:
         yield systemd_units.require_running_systemd
     # Existing configuration files are kept, so the option does not apply to them.
-    if options.strict and not any(production.CONFIGURATION_DIRECTORY.glob("module-*.toml")):
+    if options.strict and not any(presence.glob(production.CONFIGURATION_DIRECTORY, "module-*.toml")):
         yield partial(_require_protections, has_units=target.has_units, starts_later=starts_later)
 
 

@@ -23,6 +23,7 @@ from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_names import AUDIT_ARCHIVER_SERVICE
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 
 
 def write_settings(root: Path, settings: InstallationSettings) -> list[str]:
@@ -123,4 +124,4 @@ def _read_files(root: Path, service: str) -> list[bytes]:
     paths = [_locate_copy(service, field) for field in FILE_FIELDS.get(service, ())]
     paths += [SECRET_FILES[service]] if service in SECRET_FILES else []
     files = [prepend_root_directory(root, path) for path in paths]
-    return [read_regular_file(file) for file in files if file.exists()]
+    return [read_regular_file(file) for file in files if presence.exists(file)]

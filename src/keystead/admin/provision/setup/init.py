@@ -34,6 +34,7 @@ from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.setup_record import read_setup_record, write_setup_record
 from keystead.host.small_files import read_small_file
 from keystead.host.terminal import print_json, print_lines, print_message
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 
@@ -109,14 +110,14 @@ def _check_kind_of_host(options: HostOptions, keys: Sequence[Path]) -> None:
     if keys and not is_for_restore:
         return
     incoming = options.state_directory / INSTALL_STAGING_DIRECTORY
-    is_new = not any((path / data_directory.INSTALLATION_FILE).exists() for path in (incoming, incoming.parent))
+    is_new = not any(presence.exists(path / data_directory.INSTALLATION_FILE) for path in (incoming, incoming.parent))
     if is_new and is_for_restore:
         require_no_unfinished_restore(incoming)
         raise UsageError(
             f"--recovery-key and --take-over are for a restored host, but {incoming} has no data",
             "restore into that directory first. For a new installation, omit both options",
         )
-    has_key = (incoming / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME)).exists()
+    has_key = presence.exists(incoming / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME))
     if not keys and (is_new or has_key):
         raise UsageError("the operator's key needs a file", "name one with --operator-key")
 
@@ -169,7 +170,7 @@ def _install_existing_data(
 
 def _require_former_name(incoming: Path, options: HostOptions) -> None:
     """Raise UsageError if the operator relies on settings that the backup lacks, so that no client could connect."""
-    had_tls = (incoming / service_names.FRONT_END_SERVICE / TLS_KEY_FILE).exists()
+    had_tls = presence.exists(incoming / service_names.FRONT_END_SERVICE / TLS_KEY_FILE)
     if had_tls and options.given.isdisjoint({"--operator-key", "--host", "--tls-name", "--tls-cert"}):
         raise UsageError(
             "this backup has no settings, like those of version 0.5",
@@ -201,10 +202,10 @@ def _check_operators_are_in_domain(names: Iterable[str], domain: str, incoming: 
     """
     # An interrupted run may already have moved some or all of the documents, so look in both directories.
     documents = [
-        entry for parent in (state, incoming) for entry in (parent / data_directory.DOMAIN_DIRECTORY).glob("*")
+        entry for parent in (state, incoming) for entry in presence.glob(parent / data_directory.DOMAIN_DIRECTORY, "*")
     ]
     with TemporaryDirectory() as directory:
-        for document in filter(Path.is_file, documents):
+        for document in filter(presence.is_file, documents):
             (Path(directory) / document.name).write_bytes(safe_paths.read_regular_file(document))
         source = DomainDocumentLocation(data=state, directory=Path(directory), domain=domain)
         listed = {entry.name for entry in read_domain(source).state.operators}
@@ -248,7 +249,7 @@ def _build_report(
 
 def _ensure_operator_key(path: Path, name: str) -> None:
     """Create an operator's key if it is missing; raises OperatorError if an existing one is unusable."""
-    if path.exists():
+    if presence.exists(path):
         load_operator_identity(str(path))
         syncing.sync_with_parent(path)  # the new domain will depend on it
     else:
@@ -260,10 +261,10 @@ def _ensure_operator_key(path: Path, name: str) -> None:
 def _move_operator_key(incoming: Path, target: Path) -> None:
     """Move the operator's key out of a data directory that ``keystead up`` created."""
     source = incoming / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME)
-    key = source.read_bytes() if source.exists() else b""
+    key = source.read_bytes() if presence.exists(source) else b""
     if not any(key):  # an interrupted run has already copied and overwritten it
         return
-    if target.exists() and read_small_file(target) != key:
+    if presence.exists(target) and read_small_file(target) != key:
         raise ForbiddenError(
             f"{target} already exists and contains a different operator key",
             "specify another path with --operator-key",
@@ -274,7 +275,7 @@ def _move_operator_key(incoming: Path, target: Path) -> None:
 
 def _ensure_secret(path: Path, content: bytes) -> None:
     """Make sure that a secret is on the disk; raises OperatorError if the file has another content."""
-    if path.exists() and read_small_file(path) == content:
+    if presence.exists(path) and read_small_file(path) == content:
         syncing.sync_with_parent(path)  # neither cp nor an interrupted run has done that
     else:
         files.write_secret(path, content)
@@ -290,7 +291,7 @@ def _print_report(report: InitReport, *, has_pods: bool, as_json: bool) -> None:
         print_json(report)
         return
     obsolete = [key for key in report.operator_keys if signing.is_key_obsolete(Path(key), Path(report.data))]
-    keys = [key for key in report.operator_keys if Path(key).exists() and key not in obsolete]
+    keys = [key for key in report.operator_keys if presence.exists(Path(key)) and key not in obsolete]
     print_lines(
         "this host is ready to start",
         f"  endpoint        {report.endpoint}",

@@ -16,6 +16,7 @@ from keystead.host.certificate_store import HTTPS_SERVICES
 from keystead.host.config import production
 from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, TLS_CERTIFICATE_FILE, TLS_KEY_FILE
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 
@@ -36,9 +37,9 @@ def take_ownership(incoming: Path) -> None:
 
     The previous owner could have planted such links to redirect this command to other files.
     """
-    if incoming.is_symlink():
+    if presence.is_symlink(incoming):
         raise ForbiddenError(f"{incoming} is a symbolic link", "replace the link with the directory that it points to")
-    if not incoming.exists():
+    if not presence.exists(incoming):
         return
     for _, _, _, descriptor in os.fwalk(incoming):
         os.fchown(descriptor, os.geteuid(), os.getegid())
@@ -67,8 +68,10 @@ def install_state_files(
         directory = STATE_DIRECTORIES.get(name) or production.describe_state_directory(name)
         shared = directory in {production.DOMAIN_DIRECTORY_OWNERSHIP, production.KEY_REPOSITORY_OWNERSHIP}
         # A new volume is empty, and still owned by root.
-        is_volume = name == service_names.EVENT_READER_SERVICE and prepend_root_directory(root, directory.path).is_dir()
-        if shared or is_volume or (incoming / name).is_dir():
+        is_volume = name == service_names.EVENT_READER_SERVICE and presence.is_dir(
+            prepend_root_directory(root, directory.path)
+        )
+        if shared or is_volume or presence.is_dir(incoming / name):
             with open_directories.open_or_create_directory(prepend_root_directory(root, directory.path)) as target:
                 _move_tree(incoming / name, target, directory, accounts.look_up_ids(directory.user, directory.group))
 
@@ -77,7 +80,7 @@ def _move_database_to_own_directory(incoming: Path) -> None:
     """Move the SQLite database into its own directory, so that all services that use it can get write access."""
     directory = incoming / production.KEY_REPOSITORY_DIRECTORY.name
     directory.mkdir(exist_ok=True)
-    for path in sorted(incoming.glob(f"{data_directory.SQLITE_FILE}*")):
+    for path in sorted(presence.glob(incoming, f"{data_directory.SQLITE_FILE}*")):
         suffix = path.name.removeprefix(str(data_directory.SQLITE_FILE))
         path.rename(directory / f"{production.SQLITE_FILE.name}{suffix}")
 
@@ -88,8 +91,8 @@ def _move_tree(source: Path, target: int, directory: production.DirectoryOwnersh
     The service that owns ``target`` may be running and compromised, and could redirect a path. The directory is
     therefore accessed only through file descriptors.
     """
-    for path in sorted(source.iterdir()) if source.is_dir() else ():
-        if path.is_dir():
+    for path in sorted(source.iterdir()) if presence.is_dir(source) else ():
+        if presence.is_dir(path):
             with open_directories.open_or_create_directory(path.name, target) as inner:
                 _move_tree(path, inner, directory, owner)
             continue
@@ -126,8 +129,10 @@ def ensure_https_certificates(names: Sequence[str], incoming: Path, root: Path) 
     certificate_choice.recover_pairs(root, incoming, names)
     for service in HTTPS_SERVICES:
         certificate = prepend_root_directory(root, production.locate_public_certificate(service))
-        is_installed = prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_KEY_FILE).exists()
-        if (incoming / service).is_dir() and not (is_installed and certificate.exists()):
+        is_installed = presence.exists(
+            prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_KEY_FILE)
+        )
+        if presence.is_dir(incoming / service) and not (is_installed and presence.exists(certificate)):
             pair = certificate_choice.provide_pair(root, service, names, announces=False)
             HostDisk(incoming / service).write(TLS_KEY_FILE, pair.key)
             HostDisk(certificate.parent, public=True).write(certificate.name, pair.chain)
@@ -138,7 +143,7 @@ def ensure_tls_server_certificate(service: str, names: Sequence[str], incoming: 
 
     A certificate from a restored backup is kept, because clients already trust it.
     """
-    if prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE).exists():
+    if presence.exists(prepend_root_directory(root, production.STATE_DIRECTORY / service / TLS_CERTIFICATE_FILE)):
         return  # an interrupted command has published and moved it
     public = prepend_root_directory(root, production.locate_public_certificate(service))
     disk = HostDisk(incoming / service)
@@ -182,7 +187,9 @@ def ensure_operator_key(service_name: str, incoming: Path, root: Path) -> bool:
     from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key  # noqa: PLC0415 - as above
 
     file = service_names.locate_operator_key(service_name)
-    if (incoming / file).exists() or prepend_root_directory(root, production.STATE_DIRECTORY / file).exists():
+    if presence.exists(incoming / file) or presence.exists(
+        prepend_root_directory(root, production.STATE_DIRECTORY / file)
+    ):
         return False
     load_or_create_operator_key(incoming / file, service_name, SystemRandomness())
     return True
@@ -244,5 +251,5 @@ def link_data_directory(state: Path, modules: tuple[str, ...], endpoints: endpoi
 
 
 def _ensure_symlink(path: Path, target: Path) -> None:
-    if not path.is_symlink():
+    if not presence.is_symlink(path):
         path.symlink_to(target)

@@ -48,6 +48,7 @@ from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
 from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE
+from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
@@ -232,7 +233,9 @@ def create_invitation(root: Path, address: str | None) -> Invitation:
         documents=read_public_documents(data),
         settings=read_settings(root).without_secrets(),
     )
-    if not prepend_root_directory(root, production.HOSTS_FILE).exists():  # from now on, services look for other hosts
+    if not presence.exists(
+        prepend_root_directory(root, production.HOSTS_FILE)
+    ):  # from now on, services look for other hosts
         _write_file_listing_other_hosts(root, [])
     return invitation
 
@@ -245,7 +248,7 @@ def read_public_documents(data: Path) -> dict[str, bytes]:
     local_files = {other_hosts.DISCOVERED_HOSTS_FILE, clones.MACHINES_FILE}
     for path in sorted((data / DOMAIN_DIRECTORY).iterdir()):
         with suppress(FileNotFoundError):  # pruned meanwhile
-            if path.is_file() and path.name not in local_files and path.suffix != ".new":
+            if presence.is_file(path) and path.name not in local_files and path.suffix != ".new":
                 documents[path.name] = read_regular_file(path)
     return documents
 
@@ -267,11 +270,11 @@ def write_invitation(root: Path, address: str | None, output: Path, *, as_json: 
 def _suggest_join_options(root: Path) -> Iterator[str]:
     """Yield the ``keystead join`` options that the invitation cannot supply. Placeholders are uppercase."""
     yield from ("--start", "--name", "NAME", "--address", f"HOST:{production.LINK_PORT}")
-    if (
+    if presence.exists(
         prepend_root_directory(root, production.STATE_DIRECTORY)
         / service_names.COORDINATOR_SERVICE
         / production.PASSWORD_FILE
-    ).exists():
+    ):
         yield from ("--database-password-file", "FILE")
 
 
@@ -316,7 +319,7 @@ def read_link_configuration(root: Path) -> tuple[Installation, schema.LinkConfig
     if installation is None:
         raise NotFoundError(f"there is no production host in {root}", "set one up with keystead init")
     file = prepend_root_directory(root, production.CONFIGURATION_DIRECTORY) / f"{service_names.HOST_LINK_SERVICE}.toml"
-    if not file.exists():
+    if not presence.exists(file):
         raise NotFoundError(f"this host has no link service: there is no {file}", _suggest_growing())
     return installation, load(file, schema.LinkConfiguration)
 
@@ -462,7 +465,7 @@ def _create_join_request(directory: DataDirectory, options: HostOptions, invitat
 def _print_already_set_up(installation: Installation, state: Path, *, as_json: bool) -> None:
     """Report that the host is already set up, and print the fingerprint of its join request if that still exists."""
     file = state / JOIN_REQUEST_FILE
-    fingerprint = compute_host_fingerprint(read_join_request(file)[1]) if file.exists() else ""
+    fingerprint = compute_host_fingerprint(read_join_request(file)[1]) if presence.exists(file) else ""
     if as_json:
         print_json({"domain": installation.domain, "data": str(state), "host_fingerprint": fingerprint})
     print_message(f"{state} is complete already; nothing was changed")

@@ -9,12 +9,13 @@ from keystead.core.domain.hosts import group_services_by_host
 from keystead.host import service_names
 from keystead.host.advice import format_remote_command
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 
 
 def advise_removal(data: Path) -> None:
     """Print the command that removes them. It needs a quorum, so no restore can do that by itself."""
     key = data / service_names.locate_operator_key(service_names.HOST_LINK_SERVICE)
-    if not key.exists():
+    if not presence.exists(key):
         return
     domain = read_domain(DomainDocumentLocation(data=data))
     link = find_operator_of_key(key, domain.state)

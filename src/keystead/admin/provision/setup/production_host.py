@@ -45,6 +45,7 @@ from keystead.identifiers import DomainId
 from keystead.output.formatting import format_command
 from keystead.persistence.engines import preflight, sqlite
 from keystead.persistence.engines.engine import format_display_name
+from keystead.primitives import presence
 
 _STAGING_DIRECTORY_NAME_AFTER_INSTALL: Final = "incoming.finished"
 """The staging directory ``incoming`` is renamed to this once all its files are installed."""
@@ -102,7 +103,9 @@ def _require_host_without_installation(incoming: Path, staged: Installation, opt
     if installed is None:
         return
     # A command that was interrupted after it completed the host has moved the domain's documents, except for pods.
-    has_documents = any(path.is_file() for path in (incoming / data_directory.DOMAIN_DIRECTORY).glob("*"))
+    has_documents = any(
+        presence.is_file(path) for path in presence.glob(incoming / data_directory.DOMAIN_DIRECTORY, "*")
+    )
     was_interrupted = DEPLOYMENT_TARGETS[options.layout].has_pods or not has_documents
     if installed.domain != staged.domain or not was_interrupted:
         raise ForbiddenError(
@@ -201,7 +204,7 @@ def start_services(options: HostOptions, *, wait: bool = False) -> None:
     """Start the services of a fully installed host if ``--start`` was given; optionally wait until keys are usable."""
     if not options.start:
         return
-    has_devices = any(production.CONFIGURATION_DIRECTORY.glob("device-*.toml"))
+    has_devices = any(presence.glob(production.CONFIGURATION_DIRECTORY, "device-*.toml"))
     systemd_units.enable_and_start(service_names.read_module_list(options.state_directory), devices=has_devices)
     if wait:
         asyncio.run(_wait_until_healthy(options.state_directory))
@@ -281,7 +284,7 @@ def remove_staging_directory(incoming: DataDirectory) -> None:
 
 
 def _delete_used_staging_directory(finished: Path) -> None:
-    if finished.is_dir():
+    if presence.is_dir(finished):
         HostDisk(finished).remove(str(data_directory.CREDENTIALS_FILE))
         HostDisk(finished).remove(SETTINGS_FILE)
         HostDisk(finished).remove(production.STAGED_PASSWORD_FILE)
@@ -389,10 +392,10 @@ def lock_state_directory(state: Path) -> Iterator[Path]:
 def _require_no_other_installation(root: Path) -> None:
     for location in (production.STATE_DIRECTORY, production.CONFIGURATION_DIRECTORY):
         directory = install_files.prepend_root_directory(root, location)
-        for path in sorted(directory.iterdir()) if directory.is_dir() else ():
+        for path in sorted(directory.iterdir()) if presence.is_dir(directory) else ():
             service = path.stem if path.suffix == ".toml" else path.name
             is_ours = service.startswith(("module-", "device-")) or service in install_files.STATE_DIRECTORIES
-            if is_ours and (path.is_file() or any(path.iterdir())):
+            if is_ours and (presence.is_file(path) or any(path.iterdir())):
                 raise ForbiddenError(
                     f"{path} belongs to another installation, whose {data_directory.INSTALLATION_FILE} is missing",
                     f"restore the missing file from a backup, or move {path} and the other old files elsewhere",
@@ -404,7 +407,7 @@ def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHo
 
     Safe to repeat after an interruption.
     """
-    if (objects := incoming.path / data_directory.OBJECT_STORE_DIRECTORY).exists():
+    if presence.exists(objects := incoming.path / data_directory.OBJECT_STORE_DIRECTORY):
         raise ForbiddenError(
             f"the objects in {objects} would be lost, because only 'keystead up' runs the embedded object store",
             f"copy the objects to another store (see docs/how-to/store-objects.md), then move {objects} elsewhere",
@@ -426,7 +429,7 @@ def _use_adopted_database(incoming: DataDirectory, options: HostOptions) -> Host
     if installation is None or installation.repository is None:
         return options
     password = incoming.path / production.STAGED_PASSWORD_FILE
-    if options.database_password is None and password.exists():
+    if options.database_password is None and presence.exists(password):
         options = msgspec.structs.replace(options, database_password=password)
     if options.database is None:
         options = msgspec.structs.replace(options, database=installation.repository)
@@ -508,7 +511,7 @@ def _prepare_hsm_devices(
         for file in (
             directory / service_names.HSM_CONFIG_FILE
             for directory in directories
-            if (directory / service_names.HSM_CONFIG_FILE).exists()
+            if presence.exists(directory / service_names.HSM_CONFIG_FILE)
         ):
             devices[name] = service_names.read_hsm_configuration(file)
             disk = HostDisk(incoming / service_names.format_device_service_name(name))
@@ -550,7 +553,7 @@ def _move_keys_to_chosen_database(
         ) from None
     updated = msgspec.structs.replace(installation, repository=options.database)
     incoming.replace_installation_record(updated)
-    for path in incoming.path.glob(f"{data_directory.SQLITE_FILE}*"):
+    for path in presence.glob(incoming.path, f"{data_directory.SQLITE_FILE}*"):
         path.unlink()
     return updated
 

@@ -11,6 +11,7 @@ from keystead.core.identities.principals import add_access_key
 from keystead.host import endpoint
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import print_message
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
 from keystead.services.authentication.changes import lock_for_change
@@ -27,7 +28,7 @@ def mark_as_new(incoming: Path) -> None:
 
 def is_from_trial(incoming: Path) -> bool:
     """Return whether the staged data has the root user's access key of ``keystead up``, which keeps it in clear."""
-    return endpoint.read_credentials(incoming) is not None and not (incoming / _NEW_KEY_MARKER).exists()
+    return endpoint.read_credentials(incoming) is not None and not presence.exists(incoming / _NEW_KEY_MARKER)
 
 
 def replace_trial_keys(incoming: Path, database: str) -> None:
@@ -65,11 +66,13 @@ def format_credentials_file(key: endpoint.RootCredentials) -> bytes:
 def choose_file(directory: Path, key: endpoint.RootCredentials) -> Path:
     """Return the file for the key if the operator has named none. That of an earlier installation stays as it is."""
     usual = directory / DEFAULT_FILE_NAME
-    is_free = not usual.exists() or (usual.is_file() and usual.read_bytes() == format_credentials_file(key))
+    is_free = not presence.exists(usual) or (
+        presence.is_file(usual) and usual.read_bytes() == format_credentials_file(key)
+    )
     return usual if is_free else directory / f"{DEFAULT_FILE_NAME}-{key.access_key_id}"
 
 
 def list_files(directory: Path) -> list[Path]:
     """Return the files in a directory that ``choose_file`` may have chosen."""
-    named = [*directory.glob(DEFAULT_FILE_NAME), *directory.glob(f"{DEFAULT_FILE_NAME}-AKIA*")]
-    return [file for file in named if file.is_file()]
+    named = [*presence.glob(directory, DEFAULT_FILE_NAME), *presence.glob(directory, f"{DEFAULT_FILE_NAME}-AKIA*")]
+    return [file for file in named if presence.is_file(file)]

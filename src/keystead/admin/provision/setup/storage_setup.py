@@ -12,6 +12,7 @@ from keystead.host import object_store, service_names
 from keystead.host.config import production
 from keystead.host.config.setting_options import Option
 from keystead.host.system import HostDisk
+from keystead.primitives import presence
 
 
 class ObjectStoreAccess(msgspec.Struct, frozen=True):
@@ -53,7 +54,7 @@ def install_object_store_credentials(store: ObjectStoreAccess, incoming: Path, s
         incoming / service_names.STORAGE_SERVICE,
         state / service_names.STORAGE_SERVICE,
     )
-    if not any((directory / service_names.OPERATOR_KEY_FILE).exists() for directory in directories):
+    if not any(presence.exists(directory / service_names.OPERATOR_KEY_FILE) for directory in directories):
         raise ForbiddenError(
             "the existing domain in this data directory was created without a storage service",
             "omit --object-store, and add the service later; see docs/how-to/store-objects.md",

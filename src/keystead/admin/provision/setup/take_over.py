@@ -28,7 +28,7 @@ from keystead.host.service_names import AUDIT_ARCHIVER_SERVICE, STORAGE_SERVICE
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus, confirm, print_message
 from keystead.output.printing import TerminalDialog
-from keystead.primitives import age
+from keystead.primitives import age, presence
 
 _OPTION_BY_SERVICE: Final = {AUDIT_ARCHIVER_SERVICE: "--audit-archive", STORAGE_SERVICE: "--object-store"}
 """The services that write outside the host, each with the option by which an operator chooses where."""
@@ -128,7 +128,7 @@ def _store_remainder(options: HostOptions, held: InstallationSettings) -> None:
     directory = options.state_directory / RUN_DIRECTORY
     if any(_list_places(held)):
         write_settings_file(directory, held)
-    elif (directory / SETTINGS_FILE).exists():
+    elif presence.exists(directory / SETTINGS_FILE):
         HostDisk(directory).remove(SETTINGS_FILE)
 
 

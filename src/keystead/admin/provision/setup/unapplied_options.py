@@ -33,6 +33,7 @@ from keystead.host.small_files import read_small_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
+from keystead.primitives import presence
 
 OPTIONS_OF_THE_RUN: Final = frozenset(
     {"--layout", "--root", "--start", "--json", "--fingerprint", "--region", "--recovery-key", "--take-over"}
@@ -136,7 +137,9 @@ def compare_options(
     adding = format_command("principal", "put", root_user, data=options.state_directory)
     yield Comparison("--account-id", options.account_id == installation.account_id, f"to add that account: {adding}")
     creating = format_command("principal", "key", "root", data=options.state_directory)
-    yield Comparison("--credentials", credentials is None or credentials.exists(), f"for an access key: {creating}")
+    yield Comparison(
+        "--credentials", credentials is None or presence.exists(credentials), f"for an access key: {creating}"
+    )
 
 
 def _is_followed(choice: Choice, options: HostOptions, configuration: Any) -> bool:  # noqa: ANN401 - of any service
@@ -210,7 +213,7 @@ def _compare_other_hosts(
     if (file := options.database_password) is not None:
         stored = _read_file(options.state_directory / names.COORDINATOR_SERVICE / production.PASSWORD_FILE)
         # The file may have been deleted since the first run, which is the right thing to do with it.
-        is_stored = not file.exists() or stored == build_pgpass_content(file)
+        is_stored = not presence.exists(file) or stored == build_pgpass_content(file)
         setting = f"to apply: {_format_host_command(options, ('password', file))}"
         yield Comparison("--database-password-file", is_stored, setting if installation.repository else moving)
 
@@ -224,7 +227,7 @@ def _compare_operators(options: HostOptions, keys: Sequence[Path]) -> Iterator[C
     # A key that is not here has been moved to a safe place, unless the host was set up with other files.
     are_known = all(
         operator_keys.find_operator_of_key(key, state) is not None
-        if key.exists()
+        if presence.exists(key)
         else not recorded or str(key) in recorded
         for key in keys
     )

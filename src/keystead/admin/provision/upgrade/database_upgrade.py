@@ -29,6 +29,7 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
+from keystead.primitives import presence
 from keystead.services.database import files, patroni
 
 STEP_TIMEOUT_SECONDS: Final = 180.0
@@ -60,7 +61,7 @@ class PatroniClusterClient:
 
 def require_upgradable_server() -> None:
     """Raise OperatorError if this host has a database server, but not this version's Patroni."""
-    if DATABASE_AGENT_CONFIG_FILE.exists():
+    if presence.exists(DATABASE_AGENT_CONFIG_FILE):
         require_patroni()
 
 
@@ -69,7 +70,7 @@ def upgrade_server() -> bool:
 
     Returns whether the server was restarted. Raises OperatorError.
     """
-    if not DATABASE_AGENT_CONFIG_FILE.exists() or not _is_running_different_patroni_version():
+    if not presence.exists(DATABASE_AGENT_CONFIG_FILE) or not _is_running_different_patroni_version():
         return False
     cluster = PatroniClusterClient()
     name, before = cluster.own_name, _fetch_server_states(cluster)

@@ -21,6 +21,7 @@ from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.persistence.domain.backups import has_untested_backup
 from keystead.persistence.engines import engine, sqlite
 from keystead.persistence.history.journal_copy import JOURNAL_DIRECTORY
+from keystead.primitives import presence
 
 
 def read_level() -> int | None:
@@ -39,7 +40,7 @@ def gather_facts(named: Path, level: int, running_level: int, *, has_old_service
         memory_modules=list_memory_modules(Path()),
         uses_postgresql=engine.is_postgresql_url(locate_repository(Path())),
         has_automatic_backups=continuous_files.read_policy(Path()) is not None,
-        has_continuous_backup=Path(COORDINATOR_SERVICE, state_files.SETTINGS_FILE).exists(),
+        has_continuous_backup=presence.exists(Path(COORDINATOR_SERVICE, state_files.SETTINGS_FILE)),
         has_recovery_key=_has_recovery_key(Path()) or _has_recovery_key(find_shared_services_directory(Path.cwd())),
         may_have_unencrypted_job=level < MIN_WRITTEN_FORMAT_LEVEL or _may_have_unencrypted_job(),
     )
@@ -76,7 +77,7 @@ def _find_lack_of_space(data: Path, facts: UpgradeFacts) -> Iterator[UpgradeFind
     own = data / COORDINATOR_SERVICE
     with suppress(OSError):  # the migration itself refuses without changing anything
         database = [] if facts.uses_postgresql else [Path(locate_repository(data))]
-        needed = sum(file.stat().st_size for file in (*database, *(own / JOURNAL_DIRECTORY).glob("*")))
+        needed = sum(file.stat().st_size for file in (*database, *presence.glob(own / JOURNAL_DIRECTORY, "*")))
         free = shutil.disk_usage(own).free
         if free < needed:
             what = f"the migration needs {needed >> 20} MiB in {own} for its copies, and {free >> 20} MiB are free"

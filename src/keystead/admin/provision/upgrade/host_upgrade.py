@@ -35,6 +35,7 @@ from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
 from keystead.persistence.domain.domain_directory import read_data_format_level
+from keystead.primitives import presence
 
 PREVIOUS_UNITS_DIRECTORY: Final = production.STATE_DIRECTORY / "former-units"
 """Holds copies of the units from before the upgrade."""
@@ -143,7 +144,7 @@ def _print_next_steps(program: str, *, back: bool) -> None:
 
 def _require_systemd_host() -> None:
     """Raise NotFoundError unless systemd runs the services of this host."""
-    if not (production.STATE_DIRECTORY / INSTALLATION_FILE).exists() or not systemd_units.are_units_installed():
+    if not presence.exists(production.STATE_DIRECTORY / INSTALLATION_FILE) or not systemd_units.are_units_installed():
         raise NotFoundError(
             "this host has no systemd units",
             "if you use 'keystead up' or containers, follow docs/how-to/upgrade.md instead",
@@ -154,7 +155,7 @@ def require_units_run_this_program() -> None:
     """Raise OperatorError unless the host has units, and ``keystead upgrade host`` has given them this program."""
     _require_systemd_host()
     installed, own = _find_program(_read_installed_units()), _find_program(systemd_units.render_units())
-    if PROGRESS_FILE.exists() or (installed and Path(installed).resolve() != Path(own).resolve()):
+    if presence.exists(PROGRESS_FILE) or (installed and Path(installed).resolve() != Path(own).resolve()):
         raise ForbiddenError(
             f"not all services of this host run {own} yet", f"first run {format_command('upgrade', 'host')}"
         )
@@ -170,7 +171,9 @@ def _list_running_units() -> set[str]:
 def find_old_program() -> tuple[str, ...]:
     """Return the command of the program that the units run, unless that is this program or is gone."""
     installed, own = _find_program(_read_installed_units()), _find_program(systemd_units.render_units())
-    return (installed,) if Path(installed).is_file() and Path(installed).resolve() != Path(own).resolve() else ()
+    return (
+        (installed,) if presence.is_file(Path(installed)) and Path(installed).resolve() != Path(own).resolve() else ()
+    )
 
 
 def _reject_roll_from_below_floor(*, back: bool) -> None:
@@ -205,12 +208,16 @@ def _query_version(program: str) -> str:
 
 
 def _read_previous_units() -> dict[str, str]:
-    return {path.name: path.read_text() for path in sorted(PREVIOUS_UNITS_DIRECTORY.glob("*"))}
+    return {path.name: path.read_text() for path in sorted(presence.glob(PREVIOUS_UNITS_DIRECTORY, "*"))}
 
 
 def _read_progress() -> dict[str, set[str]]:
     """Return, for each unit that an interrupted upgrade restarted, the problems that it had beforehand."""
-    return msgspec.json.decode(PROGRESS_FILE.read_bytes(), type=dict[str, set[str]]) if PROGRESS_FILE.exists() else {}
+    return (
+        msgspec.json.decode(PROGRESS_FILE.read_bytes(), type=dict[str, set[str]])
+        if presence.exists(PROGRESS_FILE)
+        else {}
+    )
 
 
 def _install_new_units() -> dict[str, str]:
@@ -241,7 +248,7 @@ def _restore_previous_units() -> dict[str, str]:
             "this host has no systemd units from a previous version to roll back to",
             "install the older version, and use it to run 'keystead upgrade host'",
         )
-    if not Path(_find_program(previous)).exists():
+    if not presence.exists(Path(_find_program(previous))):
         raise NotFoundError(
             f"{_find_program(previous)} no longer exists", "install that version again, in the same directory"
         )
@@ -273,7 +280,9 @@ def _parse_version(version: str) -> list[int]:
 
 def _read_installed_units() -> dict[str, str]:
     return {
-        path.name: path.read_text() for path in sorted(systemd_units.UNIT_DIRECTORY.glob("keystead*")) if path.is_file()
+        path.name: path.read_text()
+        for path in sorted(presence.glob(systemd_units.UNIT_DIRECTORY, "keystead*"))
+        if presence.is_file(path)
     }
 
 
@@ -285,7 +294,7 @@ def _find_program(installed: dict[str, str]) -> str:
 def _update_command_symlink(installed: dict[str, str]) -> str:
     """Point the ``keystead`` symlink at the executable that the systemd units run, and return the executable's path."""
     program = _find_program(installed)
-    if COMMAND_SYMLINK.is_symlink():
+    if presence.is_symlink(COMMAND_SYMLINK):
         new = COMMAND_SYMLINK.with_name(f".{COMMAND_SYMLINK.name}.new")
         new.unlink(missing_ok=True)
         new.symlink_to(program)

@@ -13,6 +13,7 @@ from keystead.host.config import production, schema, toml_io
 from keystead.host.data_directory import INSTALLATION_FILE, RUN_DIRECTORY, DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.persistence.engines.engine import is_postgresql_url
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.credentials import CredentialStore
 
@@ -24,20 +25,19 @@ def complete_manual_install(root: Path) -> Installation | None:
     """
     state = install_files.prepend_root_directory(root, production.STATE_DIRECTORY)
     existing = DataDirectory(state).read_installation()
-    if existing is not None and (state / RUN_DIRECTORY).exists():
+    if existing is not None and presence.exists(state / RUN_DIRECTORY):
         return existing
     directory = install_files.prepend_root_directory(root, production.CONFIGURATION_DIRECTORY)
     files = (
         directory / f"{service_names.COORDINATOR_SERVICE}.toml",
         directory / f"{service_names.FRONT_END_SERVICE}.toml",
     )
-    if (
-        not all(file.exists() for file in files)
-        or not (state / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE)).exists()
+    if not all(presence.exists(file) for file in files) or not presence.exists(
+        state / service_names.locate_operator_key(service_names.COORDINATOR_SERVICE)
     ):
         return existing
     front_end = toml_io.load(files[1], schema.CryptographyConfiguration)
-    modules = tuple(sorted(file.stem for file in directory.glob("module-*.toml")))
+    modules = tuple(sorted(file.stem for file in presence.glob(directory, "module-*.toml")))
     unknown = endpoint.Endpoint("", front_end.regions[0].region, isolation=endpoint.SEPARATE_USERS_ISOLATION)
     install_files.link_data_directory(state, modules, endpoint.derive_from_configuration(unknown, directory))
     installation = existing or _build_installation_record(front_end, state)

@@ -17,6 +17,7 @@ from keystead.errors import OperatorError
 from keystead.host.advice import format_command
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.terminal import keep_output_clear, print_message
+from keystead.primitives import presence
 
 LEVEL_OF_NEW_DEFAULTS: Final = 12
 """Data below this format level may rely on unverified addresses, and on unencrypted backups."""
@@ -65,7 +66,7 @@ def report_unchecked_issuers() -> UpgradeFinding:
 
 def replace_legacy_key(data: Path) -> None:
     """Replace the one key with which version 0.2 encrypted users, sessions and buckets. Otherwise the check fails."""
-    if not (data / AUTHENTICATION_SERVICE).is_dir():
+    if not presence.is_dir(data / AUTHENTICATION_SERVICE):
         return
     try:
         with open_store_directory(data) as disk:

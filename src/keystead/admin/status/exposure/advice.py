@@ -13,6 +13,7 @@ from keystead.host import data_directory, endpoint
 from keystead.host.advice import format_command, format_remote_command, get_layout
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE
 from keystead.host.layout import LayoutName
+from keystead.primitives import presence
 
 OPERATOR_KEY: Final = "OPERATOR_KEY"
 _SAVE_TRAILS_COMMAND: Final = f"tar --create --ignore-failed-read {' '.join(AUDIT_TRAIL_PATTERNS)}"
@@ -145,7 +146,7 @@ def _advise_certificate(secret: Secret, survey: Survey) -> Advice:
         return Advice("replace the certificate and its key in the service's Secret, as step 7 describes")
     if layout.name is not LayoutName.UP:
         return Advice("run this, and the commands that it names", [format_command("host", "trust", "renew")])
-    if not (generated := survey.data / secret.name / TLS_CERTIFICATE_FILE).exists():
+    if not presence.exists(generated := survey.data / secret.name / TLS_CERTIFICATE_FILE):
         return Advice("replace your certificate with one that has a new key, and revoke the old one")
     return Advice(
         f"delete the certificate, then {layout.advise_start(secret.name)}, and give clients the new one",

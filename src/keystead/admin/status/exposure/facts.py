@@ -39,6 +39,7 @@ from keystead.persistence.stores.drill_log import read_backups_of_all_jobs, read
 from keystead.persistence.stores.sealed_file import list_key_file_names
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 from keystead.persistence.stores.stream_reports import read_stream_reports
+from keystead.primitives import presence
 from keystead.primitives.server_certificates import read_creation_time
 
 MAX_JOB_INTERVAL_DAYS: Final = 35
@@ -85,7 +86,7 @@ class Survey:
         if CLUSTER_VIEW.get() is None and not self.is_joined:
             self.replaceable_ids = {part.hex() for part in self._list_replaceable_ids()}
         if backup_keys is not None:
-            if not backup_keys.is_file():
+            if not presence.is_file(backup_keys):
                 raise errors.NotFoundError(f"there is no file {backup_keys}", "check the path after --backup-keys")
             self._add_recipients(backup_keys)
         store = read_identity_store(self.data)
@@ -235,7 +236,7 @@ def _date_identity_store(data: Path, store: IdentityStore) -> int:
     # An earlier session key still admits sessions. The store's own key has no date but that of its file.
     keys = (*store.session_keys, *store.bucket_keys[:1], *store.key_store_keys[:1])
     files = [data / service_names.AUTHENTICATION_SERVICE / name for name in list_key_file_names(IDENTITY_STORE_NAME)]
-    written = [int(file.stat().st_mtime * 1000) for file in files if file.exists()]
+    written = [int(file.stat().st_mtime * 1000) for file in files if presence.exists(file)]
     return min(*(key.created_at for key in keys), *written) if keys else 0
 
 

@@ -1,0 +1,69 @@
+"""Whether a file is there. Each function raises OSError if it cannot tell.
+
+The methods of ``Path`` with the same names answer "no" after any error. A failing disk or a missing permission would
+then pass for an empty data directory, a missing marker, or a service with nothing to back up. Where a wrong "no" is
+harmless and an error is not, use ``os.path``.
+"""
+
+import errno
+import stat
+from collections.abc import Iterator
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Final
+
+_ABSENT: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
+_WINDOWS_INVALID_NAME: Final = 123
+
+
+def exists(path: Path) -> bool:
+    """Return whether the path leads to anything."""
+    return _read_mode(path) is not None
+
+
+def is_file(path: Path) -> bool:
+    """Return whether the path leads to a regular file."""
+    return stat.S_ISREG(_read_mode(path) or 0)
+
+
+def is_dir(path: Path) -> bool:
+    """Return whether the path leads to a directory."""
+    return stat.S_ISDIR(_read_mode(path) or 0)
+
+
+def is_symlink(path: Path) -> bool:
+    """Return whether the path is a symbolic link."""
+    return stat.S_ISLNK(_read_mode(path, follow_symlinks=False) or 0)
+
+
+def glob(directory: Path, pattern: str) -> Iterator[Path]:
+    """Yield the paths below a directory that match a pattern without ``**``.
+
+    A directory that this user may not list, such as ``lost+found``, has no matches.
+    """
+    if not is_dir(directory):
+        return
+    first, _, rest = pattern.partition("/")
+    names = [first]
+    if set(first) & set("*?["):
+        names = []
+        with suppress(FileNotFoundError, PermissionError):
+            names = [entry.name for entry in directory.iterdir() if fnmatchcase(entry.name, first)]
+    for name in names:
+        with suppress(PermissionError):
+            if rest:
+                yield from glob(directory / name, rest)
+            elif name != first or exists(directory / name):
+                yield directory / name
+
+
+def _read_mode(path: Path, *, follow_symlinks: bool = True) -> int | None:
+    try:
+        return path.stat(follow_symlinks=follow_symlinks).st_mode
+    except ValueError:  # no file can have this name
+        return None
+    except OSError as error:
+        if error.errno in _ABSENT or getattr(error, "winerror", None) == _WINDOWS_INVALID_NAME:
+            return None
+        raise

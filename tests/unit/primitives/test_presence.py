@@ -1,0 +1,85 @@
+"""What cannot be read does not pass for absent."""
+
+import errno
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+import keystead
+from keystead.host.data_directory import DataDirectory
+from keystead.primitives import presence
+
+QUESTIONS = (presence.exists, presence.is_file, presence.is_dir, presence.is_symlink)
+
+
+@pytest.fixture
+def tree(tmp_path):
+    for name in ("a/audit/1.log", "a/.hidden", "b/audit/2.log", "c/other", "file"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    for name, target in {"link": "a", "dangling": "nothing", "loop": "loop"}.items():
+        (tmp_path / name).symlink_to(target)
+    return tmp_path
+
+
+def fail_below(monkeypatch, directory, number):
+    """Let each attempt to list a directory, or to look at something in it, fail."""
+    real_stat, real_scandir = os.stat, os.scandir
+
+    def check(path, *, fails):
+        if fails:
+            raise OSError(number, os.strerror(number), str(path))
+        return path
+
+    def stat(path, **options):
+        return real_stat(check(path, fails=str(path).startswith(f"{directory}/")), **options)
+
+    monkeypatch.setattr(os, "stat", stat)
+    monkeypatch.setattr(os, "scandir", lambda path: real_scandir(check(path, fails=str(path) == str(directory))))
+
+
+@pytest.mark.parametrize("name", ["a", "file", "link", "dangling", "loop", "nothing", "file/below", "nul\0"])
+def test_a_readable_path_gets_the_usual_answers(tree, name):
+    path = tree / name
+    assert [ask(path) for ask in QUESTIONS] == [path.exists(), path.is_file(), path.is_dir(), path.is_symlink()]
+
+
+@pytest.mark.parametrize("pattern", ["*", "*/audit", "*/audit/*.log", "a/*", "a/[!.]*", "[ab]", "file", "nothing/*"])
+def test_a_readable_directory_has_the_usual_matches(tree, pattern):
+    assert sorted(presence.glob(tree, pattern)) == sorted(tree.glob(pattern))
+
+
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EIO, errno.ESTALE])
+@pytest.mark.parametrize("ask", QUESTIONS)
+def test_an_error_is_no_answer(tree, monkeypatch, ask, number):
+    fail_below(monkeypatch, tree, number)
+    with pytest.raises(OSError, match=os.strerror(number)):
+        ask(tree / "file")
+
+
+@pytest.mark.parametrize("pattern", ["*/audit", "*/*", "a/audit/*"])
+def test_a_failing_disk_does_not_shorten_the_matches(tree, monkeypatch, pattern):
+    fail_below(monkeypatch, tree / "a", errno.EIO)
+    with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+        list(presence.glob(tree, pattern))
+
+
+def test_the_directory_of_another_user_has_no_matches(tree, monkeypatch):
+    fail_below(monkeypatch, tree / "b", errno.EACCES)
+    assert sorted(presence.glob(tree, "[ab]/audit")) == [tree / "a/audit"]
+
+
+def test_a_data_directory_on_a_failing_disk_does_not_pass_for_a_new_one(tmp_path, monkeypatch):
+    fail_below(monkeypatch, tmp_path, errno.EIO)
+    with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+        DataDirectory(tmp_path).read_installation()
+
+
+def test_the_program_does_not_ask_the_methods_that_hide_errors():
+    names = "exists|is_file|is_dir|is_symlink"
+    hiding = re.compile(rf"\.({names})\((\)|follow_symlinks)|\bPath\.({names})\b|(?<!presence)(?<!glob)\.glob\(")
+    sources = Path(keystead.__file__).parent.rglob("*.py")
+    found = [line for path in sources for line in path.read_text().splitlines() if hiding.search(line)]
+    assert found == [], "use keystead.primitives.presence"
