@@ -189,7 +189,7 @@ $(KUBERNETES)/.installed: tests/cluster/programs.txt | $(VENV)/.installed-test
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@
 
-# Debian has no Vault, MongoDB, Terraform or OpenTofu, and the Go of Debian 12 is too old for the AWS SDK.
+# Debian has no Vault, MongoDB, Terraform or OpenTofu.
 $(SOAK_PROGRAMS)/.installed: tests/clients/soak-programs.txt | $(VENV)/.installed-test
 	$(INSTALL_CONDA_PACKAGES)
 	@touch $@

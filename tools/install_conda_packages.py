@@ -43,7 +43,7 @@ def main() -> None:
     parser.add_argument("--replace", type=Path, required=True, help="the directory to delete and install into")
     parser.add_argument("--final-path", type=Path, help="where the programs will run, if they are copied elsewhere")
     parser.add_argument("--platform", help="install for another system, such as win-64")
-    parser.add_argument("packages", nargs="+", help="for example nodejs=24.16.0")
+    parser.add_argument("packages", nargs="+", help="for example nodejs=26.10.0")
     options = parser.parse_args()
     print(f"installing from conda-forge: {' '.join(options.packages)}", flush=True)
     try:

@@ -67,7 +67,7 @@ class UnreliableHsm:
         self.library = str(folder / "unreliable.so")
         source = Path(__file__).with_name("unreliable_hsm.c")
         named = (f'-DSOFTHSM="{LIBRARY}"', f'-DFOLDER="{folder}"')
-        flags = ("-std=gnu11", "-Wall", "-Werror", "-shared", "-fPIC")
+        flags = ("-std=gnu23", "-Wall", "-Werror", "-shared", "-fPIC")
         subprocess.run(
             [require_program("cc", "gcc"), *flags, *named, str(source), "-o", self.library, "-ldl"], check=True
         )

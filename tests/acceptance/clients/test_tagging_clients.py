@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import shutil
 import subprocess
 from contextlib import contextmanager
 from pathlib import Path
@@ -98,22 +97,11 @@ def test_an_sdk_that_sends_cbor_finds_keys_and_shows_a_refusal(sdk, tmp_path):
     assert re.search("refused: .*between 1 and 100", ended.stdout), ended.stdout
 
 
-def choose_go() -> tuple[str, str]:
-    """Return a Go and a toolchain that are new enough for SPIRE. The soak's own Go has to download one."""
-    for go in filter(None, (shutil.which("go", path=directory) for directory in os.get_exec_path())):
-        command = (go, "-C", SPIRE_MODULE, "list", "-m")
-        listed = subprocess.run(command, env=os.environ | {"GOTOOLCHAIN": "local"}, capture_output=True, check=False)
-        if listed.returncode == 0:
-            return go, "local"
-    return "go", "go1.27.3"
-
-
 @pytest.fixture
 def spire_server():
     """Build SPIRE's server, which takes about ten minutes unless Go has it in its cache, and return its path."""
-    go, toolchain = choose_go()
-    environment = os.environ | {"GOTOOLCHAIN": toolchain, "CGO_ENABLED": "1", "CC": "gcc"}  # its SQLite is in C
-    command = (go, "-C", SPIRE_MODULE, "tool", "-n", "spire-server")
+    environment = os.environ | {"CGO_ENABLED": "1", "CC": "gcc"}  # its SQLite is in C
+    command = ("go", "-C", SPIRE_MODULE, "tool", "-n", "spire-server")
     built = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert built.returncode == 0, built.stderr
     return built.stdout.strip()

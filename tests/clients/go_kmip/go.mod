@@ -1,5 +1,5 @@
 module keystead.example/kmip
 
-go 1.24
+go 1.27
 
-require github.com/ovh/kmip-go v0.3.3
+require github.com/ovh/kmip-go v0.10.0

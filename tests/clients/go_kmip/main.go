@@ -32,7 +32,7 @@ func main() {
 		check(input.Decode(&text))
 		var request kmip.RequestMessage
 		check(ttlv.UnmarshalXML([]byte(text), &request))
-		response, err := client.Roundtrip(context.Background(), &request)
+		response, err := client.RoundTrip(context.Background(), &request)
 		check(err)
 		check(output.Encode(string(ttlv.MarshalXML(response))))
 	}
