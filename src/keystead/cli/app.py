@@ -8,7 +8,13 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.models import CommandInfo
 
-from keystead.cli.help_layout import HELP_PANELS, HELP_PANELS_BY_GROUP, arrange_help, group_options
+from keystead.cli.help_layout import (
+    HELP_PANELS,
+    HELP_PANELS_BY_GROUP,
+    arrange_help,
+    group_options,
+    show_flags_without_values,
+)
 from keystead.cli.ignored_options import parse_levels, refuse_ignored_options
 from keystead.cli.selection import check_installation, read_selection, split_cluster_options
 from keystead.cli.top_level import COMMAND_GROUPS, app
@@ -68,6 +74,7 @@ def build_cli(first_argument: str | None = None) -> TyperGroup:
         arrange_help(subcommands, HELP_PANELS_BY_GROUP.get(group.app.info.name, {}))
         commands.add_command(subcommands)
     arrange_help(commands, HELP_PANELS)
+    show_flags_without_values(commands, commands.context_settings)
     for name in commands.commands.keys() & {"up", "init", "join"}:
         group_options(cast("TyperCommand", commands.commands[name]))
     return commands

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, cast
 
+import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from keystead.cli import host
@@ -101,6 +102,15 @@ def group_options(command: TyperCommand) -> None:
         for option in command.params:
             if isinstance(option, TyperOption) and option.opts[0].startswith(prefixes):
                 option.rich_help_panel = panel
+
+
+def show_flags_without_values(command: TyperCommand | TyperGroup, settings: Mapping[str, Any]) -> None:
+    """Keep the help from printing ``<bool>`` after each flag, as if it took a value. ``settings`` name ``--help``."""
+    for option in command.get_params(typer.Context(command, **settings)):
+        if isinstance(option, TyperOption) and option.is_flag:
+            option.metavar = ""
+    for subcommand in getattr(command, "commands", {}).values():
+        show_flags_without_values(subcommand, settings)
 
 
 def arrange_help(root: TyperGroup, panels: Mapping[str, Iterable[str]]) -> None:

@@ -179,3 +179,11 @@ def test_json_is_the_only_thing_on_standard_output(capsys: pytest.CaptureFixture
     report = json.loads(printed.out)
     assert (report["key"], report["public"]) == ("key", Path("key.pub").read_text().strip())
     assert report["fingerprint"] in printed.err
+
+
+@pytest.mark.parametrize("words", [["up"], ["backup"], ["key", "list"]])
+def test_the_help_shows_no_value_for_a_flag(words, capsys):
+    assert run_cli([*words, "-h"]) == 0
+    printed = capsys.readouterr().out
+    assert "--help" in printed
+    assert "<bool>" not in printed
