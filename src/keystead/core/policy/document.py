@@ -37,6 +37,8 @@ _PARSE_STEPS_PER_ITEM: Final = 12
 """Cost of each value and of each expensive character in a policy."""
 _DECODE_STEPS_PER_ITEM: Final = 3
 """The part of that cost that remains if the item's statement is already in use."""
+_MAX_LIST_DEPTH: Final = 1000
+"""Far more than in a valid policy. The cost of lists in lists grows with the square of their depth."""
 POLICY_VERSIONS: Final = ("2008-10-17", "2012-10-17")
 INVALID_JSON_MESSAGE: Final = "The policy is not valid JSON"
 _FORBIDDEN_CHARACTER: Final = re.compile(r"[^\t\n\r\u0020-\u00ff]")
@@ -171,6 +173,8 @@ def _check_size_and_characters(text: str | bytes) -> str:
 def _decode_json(text: str) -> object:
     try:
         value: object = _decoder.decode(text)
+        if text.count("[") > _MAX_LIST_DEPTH and _measure_depth(value) > _MAX_LIST_DEPTH:
+            raise RecursionError  # Python raises it only when the stack is full
         _encoder.encode(value).encode()
     except json.JSONDecodeError as error:
         raise build_malformed_policy_error(
@@ -181,6 +185,14 @@ def _decode_json(text: str) -> object:
     except RecursionError:
         raise build_malformed_policy_error(f"{INVALID_JSON_MESSAGE}: it is nested too deeply.") from None
     return value
+
+
+def _measure_depth(value: object) -> int:
+    depth, level = 0, [value]
+    while containers := [item for item in level if isinstance(item, list | dict)]:
+        level = [child for item in containers for child in (item.values() if isinstance(item, dict) else item)]
+        depth += 1
+    return depth
 
 
 def _build_json_object(pairs: list[tuple[str, object]]) -> dict[str, object] | JsonObjectWithDuplicateKey:

@@ -219,3 +219,11 @@ def test_a_statement_without_action_or_resource_matches_nothing(effect: str, mis
     policy = make_key_policy(make_statement(effect, **{missing: None}), make_statement(Action="kms:Decrypt"))
     assert decide(policy, make_policy_request(action="kms:Encrypt")) == "KEY"
     assert decide(policy, make_policy_request(action="kms:Decrypt")) == "allowed"
+
+
+def test_deeply_nested_lists_are_refused_before_their_statement_is_read():
+    assert "nested too deeply" in get_parse_error('{"Statement": ' + "[" * 16_000 + "]" * 16_000 + "}").message
+
+
+def test_brackets_in_a_text_are_no_nesting():
+    assert parse_policy(make_policy_document(Id="[" * 16_000)).statements
