@@ -63,9 +63,10 @@ def parse_boolean(text: str) -> bool | None:
 
 
 def parse_base64(text: str) -> bytes | None:
-    """Parse base64 (RFC 4648, section 4)."""
+    """Parse base64 (RFC 4648, section 4). Stored policies may have padding after a complete group."""
+    unpadded = text.rstrip("=")
     try:
-        return b64decode(text, validate=True)
+        return b64decode(unpadded if unpadded and len(unpadded) % 4 == 0 else text, validate=True)
     except Error, ValueError:
         return None
 

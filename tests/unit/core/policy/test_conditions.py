@@ -79,6 +79,7 @@ MATCHING_CASES: dict[str, Case] = {
     "truth values ignore case": ("Bool", "True", "TRUE"),
     "either truth value is enough": ("Bool", [True, False], "false"),
     "equal bytes are equal": ("BinaryEquals", "AAEC/w==", "AAEC/w=="),
+    "padding after a complete group is ignored": ("BinaryEquals", "AAEC=", "AAEC"),
     "an address is itself": ("IpAddress", "192.0.2.7", "192.0.2.7"),
     "an address is in its range": ("IpAddress", "192.0.2.0/24", "192.0.2.255"),
     "bits behind the prefix do not count": ("IpAddress", "192.0.2.99/24", "192.0.2.7"),
