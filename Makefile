@@ -76,12 +76,12 @@ soak-options: system-packages development
 	@$(BIN)/python -m tests.soak status $(SOAK_OPTIONS) >/dev/null
 
 soak-packages:
-	@PYTHON="$(PYTHON)" .ci/system-packages soak
+	@.ci/system-packages soak
 
 soak-setup: soak-packages kubernetes $(addprefix $(VENV)/.installed-,fuzzing bench containers) $(CLIENTS)/.installed $(CUSTODIAN)/.installed $(SOAK_PROGRAMS)/.installed $(JOB_PROGRAMS)/.installed
 
 bench-packages:
-	@PYTHON="$(PYTHON)" .ci/system-packages bench
+	@.ci/system-packages bench
 
 bench-setup: bench-packages $(VENV)/.installed-bench $(PEERS)/.installed $(PROGRAMS)/.installed
 
@@ -138,7 +138,7 @@ development: $(VENV)/.installed-dev ## install pytest and the linters too, to ru
 kubernetes: $(KUBERNETES)/.installed
 
 system-packages: ## install the Debian packages without which make test-all leaves out some tests; needs root or sudo
-	@PYTHON="$(PYTHON)" .ci/system-packages
+	@.ci/system-packages
 
 $(VENV)/.installed: pyproject.toml requirements/run.lock requirements/build.lock
 	@.ci/python-check "$(PYTHON)"

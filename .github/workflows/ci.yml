@@ -16,10 +16,9 @@ jobs:
     timeout-minutes: 90
     # The tests install Debian's packages, and create namespaces and mounts.
     container:
-      image: debian:12
+      image: python:3.14-bookworm
       options: --privileged --init
     steps:
-      - run: apt-get update && apt-get install --yes ca-certificates git make python3 python3-venv
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
@@ -31,7 +30,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: python:3
+      image: python:3.15
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
