@@ -6,6 +6,7 @@ Services therefore bypass the command-line parser and load only their own entry 
 
 import atexit
 import gc
+import os
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -15,16 +16,26 @@ from keystead.bootstrap import ServiceName
 
 _OBJECTS_BEFORE_FIRST_COLLECTION: Final = 300_000
 """More than the modules of a command have. They are never garbage, and to scan them takes a tenth of its time."""
+_SYSTEM_AUTHORITY_FILES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
+"""Where Debian's and Red Hat's families of systems list the certificate authorities that they trust."""
 
 
 def main() -> int:
     """Run the command line and return its exit status."""
     atexit.register(gc.freeze)  # the process ends anyway, so its last collections need not scan anything
     if sys.platform == "linux":
+        _trust_system_authorities()
         return _run_on_linux()
     from keystead.cli.platforms import run_client_cli  # noqa: PLC0415
 
     return run_client_cli(sys.argv[1:])
+
+
+def _trust_system_authorities() -> None:
+    """A portable Python has its own list, which ignores what an administrator has added or removed."""
+    for file in filter(os.path.exists, _SYSTEM_AUTHORITY_FILES):
+        os.environ.setdefault("SSL_CERT_FILE", file)
+        os.environ.setdefault("SSL_CERT_DIR", "/etc/ssl/certs")
 
 
 def _run_on_linux() -> int:
