@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 
 from tests.acceptance.service import REPOSITORY
+from tests.hosts.images import PYTHON, PYTHON_PREFIX, PYTHON_VERSION
 
-_PACKAGES = "python3,libstdc++6,busybox-static,linux-image-cloud-arm64"
+_PACKAGES = "libstdc++6,busybox-static,linux-image-cloud-arm64"
 _WHEEL_PLATFORMS = ("manylinux2014_aarch64", *(f"manylinux_2_{minor}_aarch64" for minor in range(17, 37)))
 _INIT_SCRIPT = """#!/bin/busybox sh
 export PATH=/usr/bin:/usr/sbin:/bin:/sbin LANG=C.UTF-8
@@ -32,7 +33,7 @@ _FILES = {
     "etc/passwd": "root:x:0:0::/:/bin/sh\ntester:x:1000:1000::/tmp/job:/bin/sh\n",
     "etc/group": "root:x:0:\ntester:x:1000:\n",
     "etc/hosts": "127.0.0.1 localhost\n",
-    "opt/keystead/pyvenv.cfg": "home = /usr/bin\n",
+    "opt/keystead/pyvenv.cfg": f"home = {PYTHON_PREFIX}/bin\n",
 }
 
 
@@ -67,12 +68,15 @@ def _unpack_debian(root: Path) -> None:
 
 
 def _install_keystead(root: Path) -> None:
-    packages = root / "opt/keystead/lib/python3.11/site-packages"
+    python, library = root / PYTHON_PREFIX.lstrip("/"), f"lib/python{PYTHON_VERSION}"
+    conda = [sys.executable, "-m", "tools.install_conda_packages", "--platform=linux-aarch64", f"--replace={python}"]
+    subprocess.run([*conda, f"--final-path={PYTHON_PREFIX}", f"python={PYTHON_VERSION}"], cwd=REPOSITORY, check=True)
+    packages = root / "opt/keystead" / library / "site-packages"
     command = [sys.executable, "-m", "pip", "--quiet", "install", "--no-compile", f"--target={packages}"]
-    command += ["--only-binary=:all:", "--python-version=3.11", *(f"--platform={name}" for name in _WHEEL_PLATFORMS)]
+    command += ["--only-binary=:all:", f"--python-version={PYTHON_VERSION}"]
+    command += [f"--platform={name}" for name in _WHEEL_PLATFORMS]
     subprocess.run([*command, "--require-hashes", "-r", REPOSITORY / "requirements/run.lock"], check=True)
     shutil.copytree(REPOSITORY / "src/keystead", packages / "keystead", ignore=shutil.ignore_patterns("__pycache__"))
-    (root / "opt/keystead/bin/python").symlink_to("/usr/bin/python3")
+    (root / "opt/keystead/bin/python").symlink_to(PYTHON)
     # Bytecode is the same on all processors, and compiling it under emulation would take many minutes.
-    compiling = ["/usr/bin/python3.11", "-m", "compileall", "-q", "-x", "sitecustomize"]
-    subprocess.run([*compiling, packages, root / "usr/lib/python3.11"], check=True)
+    subprocess.run([sys.executable, "-m", "compileall", "-q", packages, python / library], check=True)

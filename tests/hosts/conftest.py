@@ -19,6 +19,12 @@ def image() -> Iterator[Disk]:
         yield images.build_current_image(Path(folder) / "disk")
 
 
+@pytest.fixture(scope="session")
+def release_image(image: Disk, tmp_path_factory: pytest.TempPathFactory) -> Disk:
+    """Return a disk image with the last release. Its scope lets it download before ``site`` isolates the test."""
+    return images.build_release_image(tmp_path_factory.mktemp("release") / "disk", image)
+
+
 @pytest.fixture
 def site(image: Disk) -> Iterator[Site]:
     """Return a network without machines."""

@@ -1,7 +1,7 @@
 """Disk images with a minimal Debian release, prepared for the built-in PostgreSQL cluster as the docs describe.
 
 Unlike the disks of ``images``, they contain no program of the test machine, so a package that the docs omit is missing.
-Only the installation uses the test machine's network, for apt and pip.
+Only the installation uses the test machine's network, for apt, micromamba and pip.
 """
 
 import fcntl
@@ -20,6 +20,9 @@ from tests.hosts.machines import ControlGroup, Disk
 CODENAMES = {12: "bookworm", 13: "trixie"}
 _CACHE = REPOSITORY / "build" / "hosts"
 _BASE_PACKAGES = "systemd,systemd-sysv,dbus,python3,python3-venv,curl,procps,iproute2"
+"""Debian's Python is too old for this version. It runs earlier revisions, and the agent of ``virtual_machines``."""
+_MICROMAMBA = "/run/micromamba"
+INSTALL_PYTHON_SCRIPT = "\n".join(pages.read_commands("install.md", "Python"))
 _TRUSTED_CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 _PREPARE_SYSTEM_SCRIPT = """
 truncate --size=0 /etc/machine-id
@@ -40,7 +43,7 @@ def build_image(folder: Path, release: int, revision: str | None = None) -> Disk
         fcntl.flock(lock, fcntl.LOCK_EX)
         system = bootstrap(codename)
         source = REPOSITORY if revision is None else _export(revision, Path(temporary))
-        commands = _read_installation_commands(source)
+        commands = f"{INSTALL_PYTHON_SCRIPT}\n{_read_installation_commands(source)}"
         # Other commands get another disk, which has no packages left over from these.
         name = sha256(f"{revision} {commands}".encode()).hexdigest()[:12]
         disk = images.open_cached_disk(_CACHE / f"{codename}-{name}", system)
@@ -96,17 +99,20 @@ def _read_installation_commands(source: Path) -> str:
 
 
 def run_with_network(disk: Disk, commands: str) -> None:
-    """Run commands on a disk, with the network of the test machine."""
+    """Run commands on a disk, with the network of the test machine, and with micromamba."""
+    micromamba = images.install_from_conda_forge("micromamba", _MICROMAMBA)
     group = ControlGroup()
     container = disk.build_container_command(
         "--resolv-conf=replace-host",
         f"--bind-ro={_TRUSTED_CERTIFICATES}:/run/trusted.pem",
         "--setenv=PIP_CERT=/run/trusted.pem",
+        "--setenv=MAMBA_SSL_VERIFY=/run/trusted.pem",
+        f"--bind-ro={micromamba}:{_MICROMAMBA}",
         "--setenv=DEBIAN_FRONTEND=noninteractive",
         "--pipe",
         "--as-pid2",
         # Machines reach no name server, and must not wait for one.
-        *("bash", "-e", "-c", f"{commands}\ntruncate --size=0 /etc/resolv.conf"),
+        *("bash", "-e", "-c", f"PATH+=:{_MICROMAMBA}/bin\n{commands}\ntruncate --size=0 /etc/resolv.conf"),
     )
     try:
         subprocess.run(group.wrap_command(container), stdin=subprocess.DEVNULL, check=True)

@@ -30,10 +30,12 @@ _CHECKOUT_PATHS = ("LICENSE", "NOTICE", "README.md", "pyproject.toml", ".ci", "d
 _CHECKOUT_PATHS += (".python-version",)
 _LOCKS = ("run", "build", "hsm", "storage", "patroni")
 _PIP_CONFIGURATION = "[global]\nno-index = true\nfind-links = /opt/packages\n"
+_RELEASE_INSTALLER = "/srv/release"
 _INSTALL_RELEASE_SCRIPT = f"""
 rm -r /opt/keystead-*
-cd {CHECKOUT}
-"$(.ci/python)" -m venv /opt/keystead
+cd {_RELEASE_INSTALLER}
+export PIP_FIND_LINKS=$PWD/packages
+/usr/bin/python3 -m venv /opt/keystead
 /opt/keystead/bin/pip --quiet install --require-hashes -r requirements/run.lock
 tar -xf /program.tar.xz -C /opt/keystead/lib/python*/site-packages
 /opt/keystead/bin/python -m compileall -q /opt/keystead/lib/python*/site-packages/keystead
@@ -47,7 +49,7 @@ mv /etc/systemd/system/keystead.tmpfiles.conf /usr/lib/tmpfiles.d/keystead.conf
 systemd-sysusers
 chmod 0700 /root  # as on Debian
 """
-"""The last release accepts this version's locked packages."""
+"""Releases ran on Debian's Python. The earlier ones accept the locked packages of the last."""
 
 
 def open_cached_disk(folder: Path, system: Path | None = None) -> Disk:
@@ -78,11 +80,17 @@ def build_current_image(folder: Path) -> Disk:
 
 
 def build_release_image(folder: Path, base: Disk, release: str = "*") -> Disk:
-    """Return a disk with a release, by default the last, in place of this version, installed as its docs describe."""
+    """Return a disk with a release, by default the last, in place of this version. It needs the network.
+
+    Only the last release has its own Patroni.
+    """
     disk = Disk(folder, base)
+    installer = disk.files / _RELEASE_INSTALLER.lstrip("/")
+    shutil.unpack_archive(find_last_release_file("*/installer.tar.xz"), installer)
+    _download_locked("/usr/bin/python3", installer, ("run", "patroni"), installer / "packages")
     for name in ("program", "units"):
         shutil.copy(find_last_release_file(f"{release}/{name}.tar.xz"), disk.files)
-    run_on_disk(disk, _INSTALL_RELEASE_SCRIPT)
+    run_on_disk(disk, _INSTALL_RELEASE_SCRIPT + ("deploy/systemd/install-patroni" if release == "*" else ""))
     return disk
 
 
@@ -93,11 +101,14 @@ def install_newer_postgresql() -> Path:
 
 def install_from_conda_forge(wanted: str, final_path: str) -> Path:
     """Return a cached directory with a package, which runs once it is copied to ``final_path``."""
+    _CACHE.mkdir(parents=True, exist_ok=True)
     folder = _CACHE / Path(final_path).name
-    if not (folder / STAMP_FILE).exists():
-        arguments = (f"--replace={folder}", f"--final-path={final_path}", wanted)
-        subprocess.run([sys.executable, "-m", "tools.install_conda_packages", *arguments], cwd=REPOSITORY, check=True)
-        (folder / STAMP_FILE).write_text(wanted)
+    command = [sys.executable, "-m", "tools.install_conda_packages", f"--replace={folder}"]
+    with (_CACHE / "conda-forge.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / STAMP_FILE).exists():
+            subprocess.run([*command, f"--final-path={final_path}", wanted], cwd=REPOSITORY, check=True)
+            (folder / STAMP_FILE).write_text(wanted)
     return folder
 
 
@@ -116,9 +127,13 @@ def download_packages(disk: Disk, checkout: Path) -> None:
     """Download the packages that a checkout needs to where a disk's pip finds them."""
     (disk.files / "etc").mkdir(exist_ok=True)
     (disk.files / "etc" / "pip.conf").write_text(_PIP_CONFIGURATION)
-    locks = [f"--requirement={checkout}/requirements/{name}.lock" for name in _LOCKS]
-    download = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet", "download", "--require-hashes"]
-    subprocess.run([*download, *locks, "--dest", disk.files / "opt" / "packages"], check=True)
+    _download_locked(sys.executable, checkout, _LOCKS, disk.files / "opt" / "packages")
+
+
+def _download_locked(python: str, checkout: Path, names: tuple[str, ...], target: Path) -> None:
+    locks = [f"--requirement={checkout}/requirements/{name}.lock" for name in names]
+    pip = [sys.executable, "-m", "pip", f"--python={python}", "--disable-pip-version-check", "--quiet"]
+    subprocess.run([*pip, "download", "--require-hashes", *locks, "--dest", target], check=True)
 
 
 def run_on_disk(disk: Disk, commands: str) -> None:

@@ -2,7 +2,6 @@
 
 import json
 import shlex
-from pathlib import Path
 
 import pytest
 
@@ -108,11 +107,10 @@ def test_an_admission_resumes_after_the_new_host_has_rebooted(site: Site, laptop
 
 
 def test_a_host_that_joined_under_the_last_release_gains_the_settings(
-    site: Site, laptop: Machine, image: Disk, tmp_path: Path
+    site: Site, laptop: Machine, release_image: Disk
 ) -> None:
-    old = images.build_release_image(tmp_path / "old", image)
     site.start_database()
-    first, second = hosts = [create_host(site, name, old) for name in joining.HOST_NAMES[:2]]
+    first, second = hosts = [create_host(site, name, release_image) for name in joining.HOST_NAMES[:2]]
     site.type_command(first, f"{pages.read_commands(joining.PAGE, 'Add a host')[0]} {_SERVICES}\n{_BACKUP_SETUP}")
     site.add_serving_host(first)
     joining.join(site, second, first, joining.invite(site, first))

@@ -16,7 +16,7 @@ from tests.hosts.site import Ciphertext, Site
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
 PAGE = "install.md"
-*DOWNLOAD_COMMANDS, INSTALL_COMMAND = pages.read_commands(PAGE, "Without internet access")
+*DOWNLOAD_COMMANDS, UNPACK_COMMAND, INSTALL_COMMAND = pages.read_commands(PAGE, "Without internet access")
 IN_CHECKOUT = f"umask 027; cd {images.CHECKOUT}"
 FIND_OWN_FILES = "find /etc /opt /usr/local /var/lib -path '*keystead*' ! -path /var/lib/keystead"
 
@@ -28,7 +28,7 @@ def image() -> Iterator[Disk]:
     with TemporaryDirectory(prefix="keystead-image-") as folder:
         connected, isolated = (Disk(Path(folder, name), system=system) for name in ("connected", "isolated"))
         images.copy_checkout(connected.files / checkout)
-        debian.run_with_network(connected, "\n".join([IN_CHECKOUT, *DOWNLOAD_COMMANDS]))
+        debian.run_with_network(connected, "\n".join([IN_CHECKOUT, debian.INSTALL_PYTHON_SCRIPT, *DOWNLOAD_COMMANDS]))
         shutil.copytree(connected.files / checkout, isolated.files / checkout)
         images.run_on_disk(isolated, "truncate --size=0 /etc/resolv.conf; systemctl mask console-getty systemd-logind")
         yield isolated
@@ -48,6 +48,8 @@ def set_up_with_closed_directories(site: Site, host: Machine) -> None:
 
 def test_an_isolated_host_is_installed_upgraded_and_uninstalled(site: Site) -> None:
     host = site.create_machine("keys")
+    assert "install.md#python" in host.try_run(f"{IN_CHECKOUT}; {INSTALL_COMMAND}").stdout
+    host.run(f"{IN_CHECKOUT}; {UNPACK_COMMAND}")
     failure = host.try_run(f"{IN_CHECKOUT}; PIP_NO_INDEX=1 deploy/systemd/install")
     assert failure.returncode
     assert "install.md#without-internet-access" in failure.stdout

@@ -1,7 +1,6 @@
 """Follows ``production.md`` as typed. ``test_disk_encryption.py`` covers its step that needs a TPM."""
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -65,10 +64,9 @@ def test_the_guide_leads_from_nothing_to_a_restored_and_upgraded_host(site: Site
     wait_until(lambda: host.run("find /mnt/archive -name '*.log.gz' -user keystead-audit"))
 
 
-def test_the_last_release_is_restored_after_a_finished_upgrade(site: Site, image: Disk, tmp_path: Path) -> None:
+def test_the_last_release_is_restored_after_a_finished_upgrade(site: Site, release_image: Disk) -> None:
     site.share_directories("/mnt/backup", "/mnt/new-backup", "/mnt/archive")
-    old_image = images.build_release_image(tmp_path / "release", image)
-    upgraded = site.create_machine("keys", old_image)
+    upgraded = site.create_machine("keys", release_image)
     site.type_section(upgraded, PAGE, "3. Set up the host")
     site.add_serving_host(upgraded)
     old = Ciphertext(site)
@@ -79,7 +77,7 @@ def test_the_last_release_is_restored_after_a_finished_upgrade(site: Site, image
     newer = Ciphertext(site)
     upgraded.run("keystead backup now")
 
-    host = site.create_machine("host-b", old_image)
+    host = site.create_machine("host-b", release_image)
     upgraded.copy("recovery.key", host)
     restoring, stopping, *starting, checking = pages.read_commands(
         "upgrade.md", "Restore the old version under systemd"

@@ -98,11 +98,9 @@ def require_served_without_modules(site: Site, stopped: list[Machine], *earlier:
     wait_for_status(site.hosts["host-b"], "4, 4 of them live")
 
 
-def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, image: Disk, tmp_path: Path) -> None:
+def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, release_image: Disk) -> None:
     """The one that founded the domain is last, so its old roles work with the new ones of the others."""
-    first, second, third = hosts = set_up_hosts_with_old_release(
-        site, images.build_release_image(tmp_path / "disk", image)
-    )
+    first, second, third = hosts = set_up_hosts_with_old_release(site, release_image)
     _, showing, checking, _, finishing = pages.read_commands(PAGE, "Under systemd")
     going_back, undoing = pages.find_commands(PAGE, "Go back under systemd", "--back", "undo")
     old = Ciphertext(site)
@@ -137,9 +135,45 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, imag
         one.require_decrypted()
 
 
-def test_older_hosts_are_refused_a_roll_and_migrate_after_a_stop(site: Site, image: Disk, tmp_path: Path) -> None:
+def list_running_pythons(host: Machine, process_pattern: str) -> set[str]:
+    return set(host.run(f"pgrep --full '{process_pattern}' | xargs -I PID readlink /proc/PID/exe").split())
+
+
+def test_the_services_and_patroni_move_to_the_new_python_and_only_the_services_go_back(
+    site: Site, release_image: Disk
+) -> None:
+    services, patroni = "^/opt/keystead[^ ]* [^ ]*/keystead serve", "^/opt/keystead-patroni"
+    own_database.set_up_three_hosts(site, release_image)
+    old, servers = Ciphertext(site), own_database.wait_for_healthy_cluster(site)
+    hosts = [servers[standing] for standing in ("standby", "synchronous", "primary")]
+    old_python = hosts[0].run("realpath /usr/bin/python3")
+    with run_load(site) as load:
+        for host in hosts:
+            assert list_running_pythons(host, services) == list_running_pythons(host, patroni) == {old_python}
+            upgrade(site, load, host)
+            assert list_running_pythons(host, services) == list_running_pythons(host, patroni) == {images.PYTHON}
+    new = Ciphertext(site)
+
+    (going_back,) = pages.find_commands(PAGE, "Go back under systemd", "--back")
+    for host in hosts:
+        site.type_command(host, going_back)
+        assert list_running_pythons(host, services) == {old_python}
+        host.run("systemctl restart keystead-database-server")
+        own_database.wait_for_healthy_cluster(site)
+        assert list_running_pythons(host, patroni) == {images.PYTHON}
+    for one in (old, new, retry_until_success(lambda: Ciphertext(site))):
+        one.require_decrypted()
+
+
+@pytest.fixture(scope="module")
+def older_image(image: Disk, tmp_path_factory: pytest.TempPathFactory) -> Disk:
+    """Its scope lets it download before ``site`` moves the test into an isolated network."""
+    return images.build_release_image(tmp_path_factory.mktemp("release") / "disk", image, release="3")
+
+
+def test_older_hosts_are_refused_a_roll_and_migrate_after_a_stop(site: Site, older_image: Disk) -> None:
     """Their database gets a safe Patroni on the way."""
-    own_database.set_up_three_hosts(site, images.build_release_image(tmp_path / "disk", image, release="3"))
+    own_database.set_up_three_hosts(site, older_image)
     old, servers = Ciphertext(site), own_database.wait_for_healthy_cluster(site)
     installing, showing, checking, upgrading, finishing = pages.read_commands(PAGE, "Under systemd")
     hosts = [servers[standing] for standing in ("standby", "synchronous", "primary")]

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.hosts import images
 from tests.life.story import run_story
 from tests.life.systemd_layout import SystemdLayout
 
@@ -13,5 +12,5 @@ def test_a_new_installation_keeps_its_keys_and_clients(site, tmp_path):
     run_story(SystemdLayout(site, tmp_path, None))
 
 
-def test_an_upgraded_installation_keeps_its_keys_and_clients(site, image, tmp_path):
-    run_story(SystemdLayout(site, tmp_path, images.build_release_image(tmp_path / "release", image)))
+def test_an_upgraded_installation_keeps_its_keys_and_clients(site, release_image, tmp_path):
+    run_story(SystemdLayout(site, tmp_path, release_image))

@@ -44,6 +44,7 @@ def build_root_disk(folder: Path, preparation: str) -> None:
         apt-get --quiet update
         apt-get --quiet install udev e2fsprogs zstd linux-image-cloud-amd64
         {preparation}
+        {debian.INSTALL_PYTHON_SCRIPT}
         {images.CHECKOUT}/deploy/systemd/install
         echo {shlex.quote(_AGENT)} > /agent.py
         echo {shlex.quote(_AGENT_UNIT)} > /etc/systemd/system/agent.service
@@ -52,7 +53,7 @@ def build_root_disk(folder: Path, preparation: str) -> None:
         systemctl add-wants multi-user.target agent.service
         """,
     )
-    copying = f"mkfs.ext4 -q -d . {folder}/root.img 3G && cp -L vmlinuz initrd.img {folder}"
+    copying = f"mkfs.ext4 -q -d . {folder}/root.img 4G && cp -L vmlinuz initrd.img {folder}"
     subprocess.run(disk.build_mounted_command(copying), check=True)
 
 

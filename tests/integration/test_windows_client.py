@@ -22,7 +22,7 @@ from tests.programs import require_program
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1_200), pytest.mark.xdist_group("wine")]
 
-PYTHON_VERSION = "3.12"
+PYTHON_VERSION = (REPOSITORY / ".python-version").read_text().strip()
 LINUX_PACKAGES = {"asyncpg", "httptools", "uvloop"}
 CONTENT = b"line\r\nline\n\x1a" + bytes(range(256))
 
