@@ -16,23 +16,24 @@ from typing import Any
 import msgspec
 
 from tests.acceptance.service import REPOSITORY
+from tests.containers import base_images
 from tests.release_files import find_last_release_file
 
 PROGRAM_0_2 = Path(__file__).with_name("program-0.2.tar.xz")
 LAST_RELEASE = find_last_release_file("*/chart.tar.xz").parent
 _CACHE = REPOSITORY / "build" / "cluster"
 _CONTAINERFILE = "deploy/container/Containerfile"
-_PACKAGE_PATH = "opt/keystead/lib/python3.13/site-packages/keystead"
+_PACKAGE_PATH = "opt/keystead/lib/python3.14/site-packages/keystead"
 _NODE_PACKAGES = "containerd,runc,containernetworking-plugins,iptables,mount,busybox-static,buildah,netavark"
 _BUILD_SCRIPT = f"""
 export BUILDAH_ISOLATION=chroot
 buildah() {{ command buildah --root /mnt/store --storage-driver overlay "$@"; }}
-buildah from --name debian scratch
-buildah add debian /srv/root.tar
-buildah config --env PIP_CERT=/etc/trusted.pem --env PATH=/usr/sbin:/usr/bin debian
-buildah commit debian localhost/debian
+buildah from --name python scratch
+buildah add python /mnt/python.tar
+buildah config --env PIP_CERT={base_images.TRUSTED_CERTIFICATES} --env PATH={base_images.PROGRAM_PATH} python
+buildah commit python localhost/python
 buildah build --pull=never --network=host --ulimit nofile=4096:4096 --ulimit nproc=4096:4096 --tag keystead \
-    --build-arg DEBIAN=localhost/debian --output /mnt/root --file /media/{_CONTAINERFILE} /media
+    --build-arg PYTHON_IMAGE=localhost/python --output /mnt/root --file /media/{_CONTAINERFILE} /media
 buildah inspect --type image keystead > /mnt/image.json
 """
 
@@ -45,7 +46,7 @@ class Image(msgspec.Struct, frozen=True):
 
 def build_node_system() -> Path:
     """Return the root directory of a Debian 13 with a container runtime."""
-    return _build_once("node", lambda folder: _bootstrap(folder / "root", f"--include={_NODE_PACKAGES}")) / "root"
+    return _build_once("node", _bootstrap_node) / "root"
 
 
 def build_keystead_image(package: Path) -> Image:
@@ -107,25 +108,25 @@ def _build_base() -> Path:
 
 
 def _run_containerfile(folder: Path) -> None:
-    trusting = "--customize-hook=upload /etc/ssl/certs/ca-certificates.crt /etc/trusted.pem"
-    debian = _build_once("debian", lambda target: _bootstrap(target / "root.tar", trusting))
+    shutil.copy(base_images.build_python_archive(), folder / "python.tar")
     mounts = ["--bind", build_node_system(), "/", "--dev", "/dev", "--proc", "/proc", "--bind", folder, "/mnt"]
-    mounts += ["--ro-bind", debian, "/srv", "--ro-bind", REPOSITORY, "/media", "--tmpfs", "/run"]
+    mounts += ["--ro-bind", REPOSITORY, "/media", "--tmpfs", "/run"]
     mounts += ["--tmpfs", "/dev/shm"]  # noqa: S108 - a mount point
     for path in ("/sys", "/etc/hosts", "/etc/resolv.conf"):
         mounts += ["--ro-bind", path, path]
     command = ["bwrap", "--unshare-pid", *mounts, "bash", "-ec", _BUILD_SCRIPT]
     subprocess.run(command, env={"PATH": "/usr/sbin:/usr/bin"}, stdin=subprocess.DEVNULL, check=True)
     shutil.rmtree(folder / "store")
+    (folder / "python.tar").unlink()
     for path in list((folder / "root" / _PACKAGE_PATH).iterdir()):
         if (REPOSITORY / "src" / "keystead" / path.name).exists():  # the wheel's manual and units stay
             subprocess.run(["rm", "--recursive", path], check=True)
     _pack_layer(folder)
 
 
-def _bootstrap(target: Path, option: str) -> None:
-    options = ("--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io", option)
-    subprocess.run(["unshare", "--mount", "mmdebstrap", *options, "trixie", target], check=True)
+def _bootstrap_node(folder: Path) -> None:
+    options = ("--quiet", "--variant=apt", "--dpkgopt=force-unsafe-io", f"--include={_NODE_PACKAGES}")
+    subprocess.run(["unshare", "--mount", "mmdebstrap", *options, "trixie", folder / "root"], check=True)
 
 
 def _pack_layer(folder: Path) -> None:

@@ -1,6 +1,5 @@
 """Debian's Docker with locally built images, because tests cannot reach a registry."""
 
-import fcntl
 import os
 import shlex
 import subprocess
@@ -13,16 +12,12 @@ from uuid import uuid4
 import psutil
 
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import REPOSITORY
 from tests.cluster.control_plane import find_program, run_background_process
+from tests.containers import base_images
 from tests.hosts.machines import CGROUP_PREFIX, can_lock_memory
 from tests.questions import answer_questions
 from tests.secret_search import Traces
 
-_CA_BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
-_DEBIAN_ARCHIVE = REPOSITORY / "build" / "containers" / "trixie.tar"
-"""Kept between runs, because creating it takes minutes."""
-_IMPORT_DEBIAN_IMAGE = f"docker import --change 'ENV PIP_CERT=/etc/trusted.pem' {_DEBIAN_ARCHIVE} debian:trixie-slim"
 _BUILD_POSTGRESQL_IMAGE = f"docker build --tag postgres:17 {Path(__file__).with_name('postgres')}"
 _CONTROL_GROUP = f"{CGROUP_PREFIX}-containers-{uuid4().hex}"
 
@@ -73,18 +68,17 @@ class Engine:
         _remove_control_groups()
 
     def make_base_images(self) -> None:
-        """Build substitutes for the Debian and PostgreSQL images; this needs Debian's packages."""
-        self.import_debian_image()
+        """Build substitutes for the Python, Debian and PostgreSQL images; this needs Debian's packages."""
+        self.import_python_image()
+        self._import_image(base_images.build_debian_archive(), "debian:trixie-slim")
         self.type(_BUILD_POSTGRESQL_IMAGE)
 
-    def import_debian_image(self) -> None:
-        """Build only the substitute for the Debian image."""
-        _DEBIAN_ARCHIVE.parent.mkdir(parents=True, exist_ok=True)
-        with _DEBIAN_ARCHIVE.with_name("lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            if not _DEBIAN_ARCHIVE.exists():
-                _create_debian_archive()
-        self.type(_IMPORT_DEBIAN_IMAGE)
+    def import_python_image(self) -> None:
+        """Build only the substitute for the Python image."""
+        self._import_image(base_images.build_python_archive(), base_images.PYTHON_IMAGE)
+
+    def _import_image(self, archive: Path, name: str) -> None:
+        self.type(f"docker import --change 'ENV PIP_CERT={base_images.TRUSTED_CERTIFICATES}' {archive} {name}")
 
     def attempt(self, *commands: str) -> subprocess.CompletedProcess[str]:
         """Run commands in one shell until one fails."""
@@ -104,15 +98,6 @@ class Engine:
             logs += self.attempt(unhealthy + " | xargs docker inspect --format '{{json .State.Health}}'").stdout
             raise AssertionError("\n".join((logs, *commands, ended.stdout, ended.stderr)))
         return ended.stdout.strip()
-
-
-def _create_debian_archive() -> None:
-    """The image's pip trusts the same certificate authorities as this machine."""
-    unfinished = _DEBIAN_ARCHIVE.with_name("unfinished.tar")
-    options = ("--quiet", "--variant=apt", "--include=postgresql", "--dpkgopt=force-unsafe-io")
-    hook = f"--customize-hook=upload {_CA_BUNDLE} /etc/trusted.pem"
-    subprocess.run(["unshare", "--mount", "mmdebstrap", *options, hook, "trixie", unfinished], check=True)
-    unfinished.rename(_DEBIAN_ARCHIVE)
 
 
 def _remove_control_groups() -> None:

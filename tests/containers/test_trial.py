@@ -1,6 +1,8 @@
 """docs/how-to/trial-container.md, typed into Debian's Docker, and what a scanner finds in the image."""
 
 import json
+import re
+import shlex
 import shutil
 import sys
 from collections.abc import Iterator
@@ -21,6 +23,11 @@ PAGE = "trial-container.md"
 BUILD_COMMAND, RUN_COMMAND = pages.read_commands(PAGE, "Build and run")
 WAIT_COMMAND, *CLIENT_COMMANDS = pages.read_commands(PAGE, "Connect")
 EXPORT_COMMANDS = [command for command in CLIENT_COMMANDS if command.startswith("export")]
+LOAD_EXTENSIONS_SCRIPT = """
+import importlib, pkgutil, sysconfig
+for module in pkgutil.iter_modules([sysconfig.get_config_var("DESTSHARED")]):
+    print(importlib.import_module(module.name).__name__)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +38,7 @@ def running_engine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Engine]
     shutil.copy(REPOSITORY / ".dockerignore", folder / "checkout")
     engine = Engine(folder)
     with engine.running("--bridge=none", "--iptables=false", "--ip-forward=false"):
-        engine.import_debian_image()
+        engine.import_python_image()
         (production,) = pages.read_commands("containers.md", "The image")
         engine.type(
             "cd checkout",
@@ -93,17 +100,31 @@ def test_the_example_for_testcontainers_works(engine: Engine) -> None:
     assert engine.type("docker ps --all --quiet") == ""
 
 
-def test_a_scanner_finds_the_debian_packages_of_the_image_and_no_others(engine: Engine) -> None:
+def test_a_scanner_finds_python_and_the_debian_packages_of_the_image_and_no_others(engine: Engine) -> None:
     scanning = f"SYFT_CHECK_FOR_APP_UPDATE=false {find_program('syft')} docker-archive:image.tar --output json"
     report = json.loads(engine.type("docker save --output image.tar keystead", scanning))
     assert (report["distro"]["id"], report["distro"]["versionID"].partition(".")[0]) == ("debian", "13")
     packages = {found["name"]: found for found in report["artifacts"] if found["type"] == "deb"}
-    assert not packages.keys() & {"apt", "bash", "dpkg", "perl-base", "python3.13-venv"}
-    sources = {packages[name]["metadata"]["source"] for name in ("libssl3t64", "libc6", "python3.13-minimal")}
-    assert sources == {"openssl", "glibc", "python3.13"}
+    assert not packages.keys() & {"apt", "bash", "dpkg", "perl-base"}
+    assert {packages[name]["metadata"]["source"] for name in ("libssl3t64", "libc6")} == {"openssl", "glibc"}
+    others = {(found["name"], found["version"]) for found in report["artifacts"] if found["type"] != "deb"}
+    assert "pip" not in dict(others)
 
     script = "import ssl, platform; print(ssl.OPENSSL_VERSION.split()[1], platform.python_version())"
     openssl, python = engine.type(f"docker run --rm --entrypoint python keystead -c '{script}'").split()
     assert packages["libssl3t64"]["version"].startswith(f"{openssl}-")
-    assert packages["python3.13-minimal"]["version"].startswith(f"{python}-")
+    assert ("python", python) in others
     assert "keystead [OPTIONS]" in engine.type("docker run --rm keystead"), "the default target is not the trial"
+
+
+def test_the_image_has_the_library_of_each_extension_of_python(engine: Engine) -> None:
+    loaded = engine.type(f"docker run --rm --entrypoint python keystead -c {shlex.quote(LOAD_EXTENSIONS_SCRIPT)}")
+    assert {"_ctypes", "_sqlite3", "_ssl", "zlib"} <= set(loaded.split())
+
+
+def test_the_image_has_no_programs_but_python_and_those_of_its_environment(engine: Engine) -> None:
+    engine.type("docker create --name keystead keystead")
+    paths = engine.type("docker export keystead | tar --list").splitlines()
+    programs = [path for path in paths if re.search(r"\bs?bin/.", path) and not path.startswith("opt/keystead/")]
+    assert programs == ["usr/local/bin/python3.14"]
+    assert not [path for path in paths if Path(path).name in {"pip", "ensurepip", "Python.h"}]

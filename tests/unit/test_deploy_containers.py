@@ -17,6 +17,7 @@ from keystead.host.config.production import (
 )
 from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump
+from tests.containers.base_images import PYTHON_IMAGE
 from tests.secret_search import list_staged_by_git
 from tests.unit.shipped_units import UNIT_DIRECTORY as UNITS
 from tests.unit.shipped_units import parse
@@ -180,4 +181,9 @@ def test_the_image_has_the_locked_dependencies() -> None:
     installed = re.findall(r"pip (?:--python \S+ )?install ([^\\&\n]+)", text)
     assert all("--require-hashes" in one or "--no-index" in one for one in installed)
     assert sum("requirements/${LOCK}.lock" in one for one in installed) == 1
-    assert len(set(re.findall(r"python3\.\d+", text))) == 1
+
+
+def test_the_image_has_the_python_that_the_tests_run_on() -> None:
+    text = (CONTAINERS / "Containerfile").read_text()
+    assert set(re.findall(r"python:?(3\.\d+)", text)) == {(ROOT / ".python-version").read_text().strip()}
+    assert f"ARG PYTHON_IMAGE={PYTHON_IMAGE}\n" in text
