@@ -155,6 +155,25 @@ def test_a_step_writes_key_material_that_only_its_owner_can_read(page: str, file
     assert (tmp_path / file).stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.xdist_group("pages")
+def test_a_failed_item_does_not_shift_the_other_results_of_the_guides_batch(
+    get_shared_installation: Callable[[str], Service], folder: Path
+) -> None:
+    """The AWS CLI leaves missing values out of a list, so one item's ciphertext could pass for another's."""
+    document = "docs/how-to/own-operations.md"
+    (folder / "keystead-data").symlink_to(get_shared_installation(document).data)
+    steps = read_transcript_steps(document)
+    written = next(index for index, (command, _) in enumerate(steps) if command.endswith("> cards.json"))
+    decrypted = [shown for _, shown in steps].index(["5500000000000004"])
+    items = [
+        {"Plaintext": "first", "KeyId": "alias/missing"},
+        {"Plaintext": "5500000000000004", "EncryptionContext": {"customer": "2"}},
+        {"Plaintext": "third"},
+    ]
+    (folder / "cards.json").write_text(json.dumps(items))
+    run_transcript([*steps[:written], *steps[written + 1 : decrypted + 1]], folder)
+
+
 @pytest.mark.xdist_group("storage")
 def test_transcripts_about_objects_print_what_they_show(storage: Service, folder: Path) -> None:
     """With the AWS CLI, rclone and s3cmd."""
