@@ -239,8 +239,9 @@ class DataDirectory(msgspec.Struct, frozen=True):
         return record
 
     def list_additional_regions(self) -> tuple[str, ...]:
-        """Return the additional regions that are fully initialized, sorted by name."""
-        directories = (DataDirectory(path) for path in sorted(presence.glob(self.path / REGIONS_DIRECTORY, "*")))
+        """Return the additional regions that are fully initialized, sorted by name; raises OSError."""
+        parent = self.path / REGIONS_DIRECTORY
+        directories = map(DataDirectory, sorted(parent.iterdir()) if presence.is_dir(parent) else [])
         return tuple(entry.path.name for entry in directories if entry.read_installation() is not None)
 
     def check_new_regions(self, regions: Iterable[str]) -> None:

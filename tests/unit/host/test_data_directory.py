@@ -213,6 +213,15 @@ def test_only_fully_initialized_additional_regions_are_listed(tmp_path: Path) ->
     assert directory.list_additional_regions() == ("eu-west-1", "us-east-1")
 
 
+def test_regions_that_cannot_be_listed_do_not_pass_for_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A backup would leave them out."""
+    directory = make_data_directory(tmp_path)
+    (directory.path / "regions").mkdir(parents=True)
+    monkeypatch.setattr(Path, "iterdir", Mock(side_effect=PermissionError))  # permissions would not stop root
+    with pytest.raises(PermissionError):
+        directory.list_additional_regions()
+
+
 def test_a_region_is_served_from_the_directory_that_it_is_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Any other directory is served itself."""
     region = tmp_path / list_region_directories(("eu-central-1", "us-east-1"))[1].directory
