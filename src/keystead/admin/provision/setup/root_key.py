@@ -73,6 +73,9 @@ def choose_file(directory: Path, key: endpoint.RootCredentials) -> Path:
 
 
 def list_files(directory: Path) -> list[Path]:
-    """Return the files in a directory that ``choose_file`` may have chosen."""
-    named = [*presence.glob(directory, DEFAULT_FILE_NAME), *presence.glob(directory, f"{DEFAULT_FILE_NAME}-AKIA*")]
-    return [file for file in named if presence.is_file(file)]
+    """Return the files in a directory that ``choose_file`` may have chosen; none if this user may not look."""
+    try:
+        named = [*presence.glob(directory, DEFAULT_FILE_NAME), *presence.glob(directory, f"{DEFAULT_FILE_NAME}-AKIA*")]
+        return [file for file in named if presence.is_file(file)]
+    except PermissionError:
+        return []

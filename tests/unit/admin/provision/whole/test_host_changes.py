@@ -329,6 +329,21 @@ def test_the_root_access_key_must_leave_an_unencrypted_disk_too(monkeypatch: pyt
     assert "root-access-key" not in host.list_missing()
 
 
+def test_a_user_who_may_not_look_beside_the_operator_key_still_gets_a_status(monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("closed/keys").mkdir(parents=True)
+    host = Host()
+    assert host.run("init --operator-key closed/keys/ada") == 0
+    closed, stat = Path("closed").absolute(), Path.stat
+
+    def stat_unless_closed(path: Path, **options: bool) -> os.stat_result:
+        if closed in path.parents:  # permissions would not stop root
+            raise PermissionError(path)
+        return stat(path, **options)
+
+    monkeypatch.setattr(Path, "stat", stat_unless_closed)
+    assert "root-access-key" not in host.list_missing()
+
+
 def test_an_operator_key_is_deleted_only_if_its_copy_is_good(capsys: Capture) -> None:
     host = Host().init()
     key = Path("ada").read_bytes()
