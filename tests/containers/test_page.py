@@ -140,12 +140,13 @@ def test_a_default_start_protects_the_modules_as_far_as_the_host_allows(engine: 
 def check_out_last_release(engine: Engine) -> str:
     """Create the checkout ``old``, and return the path of its guide.
 
-    It has that release's program and Containerfile, and so that release's Python. The libraries are today's.
+    It has that release's program and Compose files. The engine has no network, and remembers only the steps of
+    today's Containerfile, so Python and the libraries are today's.
     """
     files = find_last_release_file("*/compose.tar.xz")
     engine.type("cp -a checkout old", "rm -r old/src/* old/deploy/container", f"tar -xf {files} -C old")
     engine.type(f"tar -xf {files.with_name('program.tar.xz')} -C old/src")
-    engine.type("sed --in-place /^requires-python/d old/pyproject.toml")
+    engine.type("cp checkout/deploy/container/Containerfile old/deploy/container")
     checkout = Path(engine.type("realpath old"))
     fit_memory_limit(checkout)
     return str(checkout / "docs/how-to" / PAGE)
