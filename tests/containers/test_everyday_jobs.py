@@ -61,7 +61,7 @@ def test_the_everyday_jobs_work_on_another_port_and_after_a_prune(engine: Engine
 
     engine.type(CD_COMMAND, "docker compose --profile identity up --detach --wait", "keystead status --check")
     operator.run("access grant viewer --job view")
-    assert "https://localhost:17690" in operator.run_shell("cat viewer.profile")
+    assert "https://localhost:17690" in operator.run_shell("grep https:// viewer.profile")
     removing = pages.find_inline_code("identity-service.md", "In containers", "docker compose rm")
     engine.type(CD_COMMAND, removing)
     assert "identity-service-failing" in read_next_steps(engine)
