@@ -1,6 +1,5 @@
 """Images, and an empty cluster that can run them."""
 
-import shutil
 from collections.abc import Iterator
 
 import pytest
@@ -8,14 +7,15 @@ import pytest
 from tests.acceptance.service import REPOSITORY
 from tests.cluster.cluster import Cluster, run_cluster
 from tests.cluster.images import LAST_RELEASE, PROGRAM_0_2, Image, build_keystead_image
+from tests.release_files import unpack_program
 
 
 @pytest.fixture(scope="session")
 def images(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Image]:
     """Return the images by their names in the how-to guide."""
     folder = tmp_path_factory.mktemp("images")
-    shutil.unpack_archive(PROGRAM_0_2, folder)
-    shutil.unpack_archive(LAST_RELEASE / "program.tar.xz", folder / "last")
+    unpack_program(PROGRAM_0_2, folder)
+    unpack_program(LAST_RELEASE / "program.tar.xz", folder / "last")
     last = build_keystead_image(folder / "last" / "keystead")
     present = build_keystead_image(REPOSITORY / "src" / "keystead")
     return {

@@ -15,6 +15,7 @@ from tests.cluster.cluster import MACHINE_ADDRESS, Cluster
 from tests.cluster.control_plane import poll_until, run_background_process
 from tests.cluster.images import LAST_RELEASE
 from tests.hosts import pages
+from tests.release_files import unpack_program
 
 PLAINTEXT = "an old secret"
 NAMESPACED_KUBECTL = "kubectl --namespace kms"
@@ -69,8 +70,8 @@ def install(cluster: Cluster, founding: str = "", values: str = "", prepared: Se
 
 
 def unpack_last_release(cluster: Cluster) -> None:
-    for name in ("chart", "program"):
-        shutil.unpack_archive(LAST_RELEASE / f"{name}.tar.xz", cluster.desk / name)
+    shutil.unpack_archive(LAST_RELEASE / "chart.tar.xz", cluster.desk / "chart")
+    unpack_program(LAST_RELEASE / "program.tar.xz", cluster.desk / "program")
 
 
 def install_last_release(cluster: Cluster, founding: str = "", values: str = "") -> None:

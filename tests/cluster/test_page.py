@@ -29,6 +29,7 @@ from tests.cluster.operating import (
     read_section_commands,
 )
 from tests.hosts import pages
+from tests.release_files import unpack_program
 from tests.simulators.https_proxy import run_https_proxy
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(3_600)]
@@ -282,8 +283,8 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
 
 def install_version_0_2(cluster: Cluster) -> None:
     """As its own page said. Its chart could not take the authority of a database."""
-    for name, archive in {"chart": LAST_RELEASE.with_name("2") / "chart.tar.xz", "program": PROGRAM_0_2}.items():
-        shutil.unpack_archive(archive, cluster.desk / name)
+    shutil.unpack_archive(LAST_RELEASE.with_name("2") / "chart.tar.xz", cluster.desk / "chart")
+    unpack_program(PROGRAM_0_2, cluster.desk / "program")
     init, *applying, _, _ = read_section_commands("Run Keystead on Kubernetes")
     cluster.type(
         "PYTHONPATH=$PWD/program "

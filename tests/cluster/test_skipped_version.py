@@ -9,6 +9,7 @@ from tests.cluster import operating
 from tests.cluster.cluster import run_cluster
 from tests.cluster.images import LAST_RELEASE, Image, build_keystead_image
 from tests.hosts import pages
+from tests.release_files import unpack_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(3_600)]
 OLD_RELEASE = LAST_RELEASE.with_name("3")
@@ -17,11 +18,11 @@ OLD_RELEASE = LAST_RELEASE.with_name("3")
 def test_an_older_version_is_refused_a_roll_and_migrates_when_the_chart_is_reinstalled(
     tmp_path: Path, images: dict[str, Image]
 ) -> None:
-    shutil.unpack_archive(OLD_RELEASE / "program.tar.xz", tmp_path / "program")
+    unpack_program(OLD_RELEASE / "program.tar.xz", tmp_path / "program")
     old_image = build_keystead_image(tmp_path / "program" / "keystead")
     with run_cluster(tmp_path / "cluster", images | {"REGISTRY/keystead:OLD": old_image}) as cluster:
-        for name in ("chart", "program"):
-            shutil.unpack_archive(OLD_RELEASE / f"{name}.tar.xz", cluster.desk / name)
+        shutil.unpack_archive(OLD_RELEASE / "chart.tar.xz", cluster.desk / "chart")
+        unpack_program(OLD_RELEASE / "program.tar.xz", cluster.desk / "program")
         init, *applying, helm, _ = operating.read_section_commands("Run Keystead on Kubernetes")
         cluster.type(
             f"PYTHONPATH=$PWD/program {init}",

@@ -5,6 +5,7 @@ They are kept between runs, because creating them takes minutes.
 
 import fcntl
 import subprocess
+import sys
 from pathlib import Path
 
 from tests.acceptance.service import REPOSITORY
@@ -14,6 +15,7 @@ PROGRAM_PATH = "/usr/local/bin:/usr/sbin:/usr/bin"
 TRUSTED_CERTIFICATES = "/etc/trusted.pem"
 """For pip: the certificate authorities that this machine trusts."""
 _CACHE = REPOSITORY / "build" / "containers"
+_PYTHON_PACKAGES = "ca-certificates,netbase,tzdata,libffi8,libsqlite3-0,patchelf"
 
 
 def build_debian_archive() -> Path:
@@ -23,12 +25,16 @@ def build_debian_archive() -> Path:
 
 def build_python_archive() -> Path:
     """Return the files of ``PYTHON_IMAGE``."""
-    return _bootstrap_once(
-        PYTHON_IMAGE.replace(":", "-"),
-        f"--customize-hook=upload {Path(__file__).with_name('compile-python')} /compile-python",
-        f'--customize-hook=chroot "$1" env --ignore-environment PATH={PROGRAM_PATH} sh /compile-python',
-        '--customize-hook=rm "$1/compile-python"',
+    python = "--customize-hook=" + " && ".join(
+        (
+            'folder="$(mktemp --directory)"',
+            f"cd {REPOSITORY}",
+            f'{sys.executable} -m tools.install_conda_packages --replace="$folder" --final-path=/usr/local python=3.14',
+            'tests/containers/add-python "$1" "$folder"',
+            'rm --recursive "$folder"',
+        )
     )
+    return _bootstrap_once(PYTHON_IMAGE.replace(":", "-"), f"--include={_PYTHON_PACKAGES}", python)
 
 
 def _bootstrap_once(name: str, *additions: str) -> Path:

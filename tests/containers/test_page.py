@@ -34,7 +34,7 @@ from tests.containers.operating import (
 )
 from tests.hosts import pages
 from tests.hosts.machines import can_lock_memory
-from tests.release_files import find_last_release_file
+from tests.release_files import find_last_release_file, unpack_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
@@ -145,9 +145,9 @@ def check_out_last_release(engine: Engine) -> str:
     """
     files = find_last_release_file("*/compose.tar.xz")
     engine.type("cp -a checkout old", "rm -r old/src/* old/deploy/container", f"tar -xf {files} -C old")
-    engine.type(f"tar -xf {files.with_name('program.tar.xz')} -C old/src")
     engine.type("cp checkout/deploy/container/Containerfile old/deploy/container")
     checkout = Path(engine.type("realpath old"))
+    unpack_program(files.with_name("program.tar.xz"), checkout / "src")
     fit_memory_limit(checkout)
     return str(checkout / "docs/how-to" / PAGE)
 
