@@ -13,7 +13,6 @@ from keystead.core.text import check_nesting, decode_text, get_character_name
 from keystead.errors import FormatError, NotFoundError, OperatorError
 from keystead.host.small_files import read_small_file
 
-_ERROR_POSITION_PATTERN: Final = re.compile(r"at line (\d+), column (\d+)")
 _BARE_KEY_PATTERN: Final = re.compile(r"[A-Za-z0-9_-]+")
 """Keys that TOML allows without quotes."""
 
@@ -48,7 +47,7 @@ def decode[Configuration: msgspec.Struct](
     """Parse the content of a configuration file; raises OperatorError like ``load``."""
     try:
         content = _parse_toml(encoded)
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+    except (FormatError, tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise OperatorError(f"{path} is not TOML: {error}", "correct the file and start again") from None
     try:
         return msgspec.convert(content, type=schema_type)
@@ -78,26 +77,19 @@ def replace_fields[Configuration: msgspec.Struct](
 
 @lru_cache(maxsize=8)  # services read the same few files every second
 def _parse_toml(content: bytes) -> dict[str, Any]:
-    """Parse TOML in any encoding that ``decode_text`` accepts; raises TOMLDecodeError with the position."""
-    try:
-        text = decode_text(content)
-        check_nesting(text)
-    except FormatError as error:
-        raise tomllib.TOMLDecodeError(str(error)) from None
+    """Parse TOML in any encoding that ``decode_text`` accepts; raises FormatError or TOMLDecodeError."""
+    text = decode_text(content)
+    check_nesting(text)
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        error.args = (f"{error}{_describe_non_ascii_character_at_error(text, error)}",)
+        error.args = (f"{error}{_describe_non_ascii_character_at_error(error)}",)
         raise
 
 
-def _describe_non_ascii_character_at_error(text: str, error: tomllib.TOMLDecodeError) -> str:
+def _describe_non_ascii_character_at_error(error: tomllib.TOMLDecodeError) -> str:
     """Return the name of the character at the position of the error, if it is not ASCII."""
-    position = _ERROR_POSITION_PATTERN.search(str(error))
-    if position is None:
-        return ""
-    line = text.split("\n")[int(position[1]) - 1]
-    character = line[int(position[2]) - 1 : int(position[2])]
+    character = error.doc[error.pos : error.pos + 1]
     return "" if character.isascii() else f": {get_character_name(character)}"
 
 
