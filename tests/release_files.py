@@ -23,3 +23,6 @@ def unpack_program(archive: Path, folder: Path) -> None:
     shutil.unpack_archive(archive, folder)
     with (folder / "keystead" / "__init__.py").open("a") as package:
         package.write(_MISSING_CALLS)
+    # Those builds also use the system call lstat, which the filter of early releases forbids.
+    seccomp = folder / "keystead" / "primitives" / "seccomp.py"
+    seccomp.write_text(seccomp.read_text().replace('"stat": (4, 79),', '"stat": (4, 79), "lstat": (6, 79),'))

@@ -149,7 +149,7 @@ INVALID_JSON_BODIES = {
     "overlong UTF-8": b'{"KeyId": "\xc0\xaf"}',
     "a lone surrogate": b'{"KeyId": "\\ud800"}',
     "deep nesting": b'{"KeyId": ' + b"[" * 30_000 + b"]" * 30_000 + b"}",
-    "deep nesting of a member that is ignored": b'{"x": ' + b'{"x":' * 20_000 + b"1" + b"}" * 20_001,
+    "deep nesting that stays open in a member that is ignored": b'{"x":' * 20_000 + b"1}",
     "NaN": b'{"KeyId": "a", "Plaintext": NaN}',
     "a number of 5,000 digits": b'{"KeyId": "a", "Plaintext": ' + b"9" * 5_000 + b"}",
     "a number beyond all": b'{"KeyId": "a", "Plaintext": 1e400}',

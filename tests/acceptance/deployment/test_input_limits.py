@@ -71,7 +71,11 @@ def list_command_lines(command: str, file: str):
     arguments = [parameter for parameter in parameters if not parameter.opts[0].startswith("-")]
     for parameter in parameters:
         name = parameter.opts[0]
-        if parameter.type.name != "path" or name in OUTPUTS_AND_DIRECTORIES or f"{command} {name}" in LARGER_INPUTS:
+        if (
+            not parameter.type_descriptor.is_path
+            or name in OUTPUTS_AND_DIRECTORIES
+            or f"{command} {name}" in LARGER_INPUTS
+        ):
             continue
         words = [word for word in base if not word.startswith(f"{name}=")]
         if parameter in arguments:

@@ -100,8 +100,10 @@ def test_a_repetition_finishes_after_a_kill_at_any_write_and_no_key_is_lost(host
     assert after.domain_keys == before.domain_keys
     # The thief's copy still has the old sealing keys, so no receipt may say that they are gone.
     assert all(holder.may_still_exist for holder in after.holders)
+    old_trails = {str(path.relative_to(host.data)) for path in host.data.glob("module-[12]/audit/1.log")}
+    assert old_trails  # a module that has served no request has none
     with tarfile.open(*host.folder.glob("*-audit-trails.tar")) as trails:
-        assert {"module-1/audit/1.log", "module-2/audit/1.log", "domain/genesis"} <= set(trails.getnames())
+        assert {*old_trails, "domain/genesis"} <= set(trails.getnames())
     assert not [*(host.data / "run/key-replacement").iterdir()]
     assert host.list_exposed_kinds()[0] == "domain-key"
     assert "nothing was changed" in host.run(host.replace_keys)

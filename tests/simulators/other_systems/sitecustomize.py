@@ -42,8 +42,9 @@ LEGACY_CODE_PAGE = "cp1252"
 
 
 class SystemModule(type(sys)):
-    @property
-    def platform(self):
+    def __getattribute__(self, name):  # the interpreter would skip a property in code that runs often
+        if name != "platform":
+            return super().__getattribute__(name)
         caller = sys._getframe(1).f_globals  # noqa: SLF001
         return PLATFORM if (caller.get("__package__") or "").startswith("keystead") else "linux"
 
