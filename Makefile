@@ -140,8 +140,10 @@ kubernetes: $(KUBERNETES)/.installed
 system-packages: ## install the Debian packages without which make test-all leaves out some tests; needs root or sudo
 	@.ci/system-packages
 
+# A checkout of an earlier release may have an environment whose Python is too old.
 $(VENV)/.installed: pyproject.toml requirements/run.lock requirements/build.lock
 	@.ci/python-check "$(PYTHON)"
+	@.ci/python-check $(BIN)/python 2>/dev/null || "$(PYTHON)" -m venv --clear $(VENV)
 	@$(BIN)/python -m pip --version >/dev/null 2>&1 || "$(PYTHON)" -m venv $(VENV)
 	$(PIP) --require-hashes -r requirements/run.lock -r requirements/build.lock
 	$(PIP) --no-deps --no-build-isolation --no-index -e .

@@ -34,3 +34,23 @@ def test_a_versioned_python_is_found_beside_an_old_default_and_behind_its_shim(c
 
 def test_the_projects_version_comes_before_a_newer_default(choose):
     assert choose({"python3": "echo newer", PREFERRED: "echo preferred"}) == "preferred"
+
+
+@pytest.mark.parametrize("is_too_old", [True, False])
+def test_make_install_replaces_only_an_environment_whose_python_is_too_old(tmp_path, is_too_old):
+    """A checkout of an earlier release has such an environment, and pip refuses to install into it."""
+    for name in (".ci", "pyproject.toml", "requirements"):
+        (tmp_path / name).symlink_to(REPOSITORY / name)
+    (tmp_path / ".venv/bin").mkdir(parents=True)
+    (tmp_path / ".venv/old-package").touch()
+    programs = {
+        ".venv/bin/python": '[ "$1" != -c ]' if is_too_old else "exit 0",
+        "new-python": f'exec {sys.executable} "$@" --without-pip',
+    }
+    for name, command in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{command}\n")
+        (tmp_path / name).chmod(0o755)
+    command = ["make", "--file", REPOSITORY / "Makefile", "install", "PYTHON=./new-python", "PIP=true"]
+    subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
+    assert (tmp_path / ".venv/old-package").exists() != is_too_old
+    assert (tmp_path / ".venv/pyvenv.cfg").exists() == is_too_old
