@@ -1,10 +1,12 @@
 """Hosts created by ``keystead init`` and ``keystead join``, whose services the test starts and kills itself."""
 
+import asyncio
 import json
 import os
 import signal
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -26,6 +28,8 @@ from keystead.host.service_names import (
     METRICS_SERVICE,
     STORAGE_SERVICE,
 )
+from keystead.transport.monitoring import read_report
+from keystead.transport.unix import UnixNetwork
 from tests.acceptance.service import run_keystead_command
 from tests.acceptance.service_processes import find_free_port, make_clock_ahead_program
 from tests.postgresql import running_server
@@ -117,6 +121,13 @@ class ProductionHost:
         ``keystead host add`` waits for that only under systemd.
         """
         retry_until_success((self.root / "run" / "authentication" / "socket").stat)
+
+    def count_connected_modules(self) -> float:
+        """Return how many modules, of any host, accept requests from its front end."""
+        reading = read_report(UnixNetwork(), f"unix:{self.root}/run/cryptography/monitoring")
+        with ThreadPoolExecutor(1) as other_thread:  # Playwright runs an event loop in this one
+            report = other_thread.submit(asyncio.run, reading).result()
+        return sum(sample.value for sample in report.samples if sample.metric == "keystead_modules_connected")
 
     def kill(self) -> None:
         """Kill all its services at once. Forked ones end a moment later, and can write files until then."""

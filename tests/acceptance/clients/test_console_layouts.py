@@ -137,15 +137,16 @@ def test_a_request_that_was_repeated_on_another_host_counts_once_and_the_chart_s
     with run_two_hosts(lambda: ("--events",)) as (first, second, root):
         kms = first.create_client(root)
         key = kms.create_key()["KeyMetadata"]["KeyId"]
-        modules = [process for name, process in first.processes.items() if name.startswith("module-")]
+        frozen, spare = [process for name, process in first.processes.items() if name.startswith("module-")]
         retry_until_success(lambda: second.create_client(root).encrypt(KeyId=key, Plaintext=b"x"))
-        for module in modules:
-            module.send_signal(signal.SIGSTOP)
+        wait_until(lambda: first.count_connected_modules() == 3)  # one is on the second host
+        spare.kill()  # waiting for two frozen modules would take the request's whole time limit
+        wait_until(lambda: first.count_connected_modules() == 2)
+        frozen.send_signal(signal.SIGSTOP)
         try:
             kms.encrypt(KeyId=key, Plaintext=b"x")
         finally:
-            for module in modules:
-                module.send_signal(signal.SIGCONT)
+            frozen.send_signal(signal.SIGCONT)
         with run_console(build_variables(first, root), tmp_path) as console:
             page = open_console(tabs, console)
 
