@@ -147,11 +147,16 @@ def test_a_repeated_step_does_not_overwrite_the_only_copy_of_a_secret(page: str,
 
 @pytest.mark.parametrize(
     ("page", "file"),
-    [("encrypt-files.md", "own.key"), ("encrypt-files.md", "next.key"), ("suspend-a-key.md", "lock-key")],
+    [
+        ("encrypt-files.md", "own.key"),
+        ("encrypt-files.md", "next.key"),
+        ("suspend-a-key.md", "lock-key"),
+        ("web-identity.md", "token"),
+    ],
 )
 def test_a_step_writes_key_material_that_only_its_owner_can_read(page: str, file: str, tmp_path: Path) -> None:
-    command = next(command for command, _ in read_transcript_steps(f"docs/how-to/{page}") if file in command)
-    run_in_one_shell([f"umask 022; openssl() {{ : > {file}; }}; {command}"], tmp_path)
+    command = next(command for command, _ in read_transcript_steps(f"docs/how-to/{page}") if f" {file}" in command)
+    run_in_one_shell([f"umask 022; openssl() {{ : > {file}; }}; kubectl() {{ :; }}; {command}"], tmp_path)
     assert (tmp_path / file).stat().st_mode & 0o777 == 0o600
 
 
