@@ -59,8 +59,6 @@ INSTALLATION_FILE: Final = Path("installation.toml")
 _REGION_MARKER_PREFIX: Final = "has-region-"
 _LOCK_FILE: Final = "lock"
 GIT_IGNORE_FILE: Final = ".gitignore"
-LOST_AND_FOUND_DIRECTORY: Final = "lost+found"
-"""The only content of a new file system."""
 _DIRECTORY_MODE: Final = 0o700
 _INITIALIZATION_IN_PROGRESS_FILE: Final = f"{INSTALLATION_FILE}.new"
 """Exists while the first start is in progress. Its last step renames this file to ``INSTALLATION_FILE``."""
@@ -125,6 +123,25 @@ class RegionDirectory(msgspec.Struct, frozen=True):
     def is_initial_region(self) -> bool:
         """Whether this is the region with which the installation was created."""
         return self.directory == Path()
+
+
+class MissingRegion(msgspec.Struct, frozen=True):
+    """An additional region that has existed, and whose directory is gone or empty."""
+
+    region: str
+    data: Path
+    """The main data directory."""
+
+    @property
+    def problem(self) -> str:
+        """What is wrong, for the operator."""
+        return f"the data of the region {self.region} is missing from {self.data / REGIONS_DIRECTORY / self.region}"
+
+    @property
+    def next_step(self) -> str:
+        """How to bring the region back, or to give it up."""
+        marker = shlex.quote(str(self.data / f"{_REGION_MARKER_PREFIX}{self.region}"))
+        return f"put that directory back, or restore its backup there; to give up the region's keys, run: rm {marker}"
 
 
 def find_main_data_directory(data: Path) -> Path:
@@ -244,22 +261,25 @@ class DataDirectory(msgspec.Struct, frozen=True):
         directories = map(DataDirectory, sorted(parent.iterdir()) if presence.is_dir(parent) else [])
         return tuple(entry.path.name for entry in directories if entry.read_installation() is not None)
 
-    def check_new_regions(self, regions: Iterable[str]) -> None:
-        """Raise OperatorError for a region that would be created, although it has existed or cannot have its name.
+    def list_missing_regions(self) -> list[MissingRegion]:
+        """Return the additional regions whose data is gone, although nobody has given them up; raises OSError."""
+        present = self.list_additional_regions()
+        markers = sorted(presence.glob(self.path, f"{_REGION_MARKER_PREFIX}*"))
+        # A write that was interrupted leaves a file with a suffix.
+        names = [marker.name.removeprefix(_REGION_MARKER_PREFIX) for marker in markers if not marker.suffix]
+        return [MissingRegion(name, self.path) for name in names if name not in present]
 
-        AWS SDKs remove ``fips-`` from a name, so no signature would be valid.
+    def check_regions(self, regions: Iterable[str]) -> None:
+        """Raise OperatorError if a region is missing, or if one of ``regions`` is new and cannot have its name.
+
+        A start would create a missing region empty, or declare it lost. AWS SDKs remove ``fips-`` from a name, so no
+        signature would be valid.
         """
+        for missing in self.list_missing_regions():
+            raise ForbiddenError(missing.problem, missing.next_step)
         record = self.read_installation()
         known = {*self.list_additional_regions(), *([] if record is None else [record.region])}
         for region in regions:
-            marker = self.path / f"{_REGION_MARKER_PREFIX}{region}"
-            if region not in known and presence.exists(marker):
-                raise ForbiddenError(
-                    f"the region {region} has existed, but its data is missing from "
-                    f"{self.path / REGIONS_DIRECTORY / region}, so it would start without its keys",
-                    "put that directory back, restore its backup there, or start without this --region; "
-                    f"to give up its keys and begin anew, first run: rm {shlex.quote(str(marker))}",
-                )
             if region not in known and "fips-" in region:
                 raise UsageError(
                     f"the region name {region!r} cannot be used, because AWS SDKs remove 'fips-' from it",
@@ -311,7 +331,8 @@ class DataDirectory(msgspec.Struct, frozen=True):
         No user had credentials yet, so no key can have been created, and the files are safe to delete. Raises
         ForbiddenError if the directory has other contents, such as keys without an installation record.
         """
-        names = {entry.name for entry in self.path.iterdir()} - {_LOCK_FILE, GIT_IGNORE_FILE, LOST_AND_FOUND_DIRECTORY}
+        ignored = {_LOCK_FILE, GIT_IGNORE_FILE, presence.LOST_AND_FOUND_DIRECTORY}
+        names = {entry.name for entry in self.path.iterdir()} - ignored
         ours = {
             entry
             for entry in names

@@ -11,7 +11,7 @@ from typing import Final
 from keystead.errors import ForbiddenError
 from keystead.host.advice import get_layout
 from keystead.host.config import production
-from keystead.host.data_directory import INSTALLATION_FILE, LOST_AND_FOUND_DIRECTORY
+from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.safe_paths import write_new_file
 from keystead.primitives import presence
 
@@ -22,7 +22,7 @@ _STAGING_PATH_PARTS: Final = (production.STATE_DIRECTORY / production.INSTALL_ST
 
 def find_work_directory(data: Path) -> Path:
     """Return the existing directory in which a restore prepares ``data``: a parent, unless it cannot replace it."""
-    if presence.exists(data / LOST_AND_FOUND_DIRECTORY):
+    if presence.exists(data / presence.LOST_AND_FOUND_DIRECTORY):
         return data
     if presence.is_dir(data) and (
         presence.is_symlink(data) or _is_mount_point(data) or not os.access(data.parent, os.W_OK)

@@ -16,7 +16,7 @@ def extend_startup_timeout(seconds: float, *data_directories: Path) -> float:
     """Return a timeout for a new installation plus the time for the histories in these directories."""
     history_bytes = 0
     for data in data_directories:
-        for file in presence.glob(data / DOMAIN_DIRECTORY, "*"):
+        for file in presence.glob(data / DOMAIN_DIRECTORY, "*", skips_forbidden=True):
             with suppress(OSError):  # pruned just now
                 history_bytes += file.stat().st_size
     return seconds + history_bytes / _BYTES_PER_MIB * _SECONDS_PER_HISTORY_MIB

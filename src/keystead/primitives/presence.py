@@ -13,6 +13,8 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
+LOST_AND_FOUND_DIRECTORY: Final = "lost+found"
+"""The only content of a new file system. Only root may read it."""
 _ABSENT: Final = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
 _WINDOWS_INVALID_NAME: Final = 123
 
@@ -37,25 +39,25 @@ def is_symlink(path: Path) -> bool:
     return stat.S_ISLNK(_read_mode(path, follow_symlinks=False) or 0)
 
 
-def glob(directory: Path, pattern: str) -> Iterator[Path]:
+def glob(directory: Path, pattern: str, *, skips_forbidden: bool = False) -> Iterator[Path]:
     """Yield the paths below a directory that match a pattern without ``**``.
 
-    A directory that this user may not list, such as ``lost+found``, has no matches.
+    With ``skips_forbidden``, a directory that this user may not read has no matches. Use that only where a missing
+    match loses nothing and confirms nothing.
     """
-    if not is_dir(directory):
-        return
+    tolerated = (FileNotFoundError, PermissionError) if skips_forbidden else (FileNotFoundError,)
     first, _, rest = pattern.partition("/")
-    names = [first]
-    if set(first) & set("*?["):
-        names = []
-        with suppress(FileNotFoundError, PermissionError):
-            names = [entry.name for entry in directory.iterdir() if fnmatchcase(entry.name, first)]
-    for name in names:
-        with suppress(PermissionError):
-            if rest:
-                yield from glob(directory / name, rest)
-            elif name != first or exists(directory / name):
-                yield directory / name
+    paths: list[Path] = []
+    with suppress(*tolerated):
+        if not set(first) & set("*?["):
+            paths = [directory / first] if exists(directory / first) else []
+        elif is_dir(directory):
+            paths = [entry for entry in directory.iterdir() if fnmatchcase(entry.name, first)]
+    for path in paths:
+        if not rest:
+            yield path
+        elif path.name != LOST_AND_FOUND_DIRECTORY:
+            yield from glob(path, rest, skips_forbidden=skips_forbidden)
 
 
 def _read_mode(path: Path, *, follow_symlinks: bool = True) -> int | None:

@@ -50,6 +50,7 @@ def test_commands_claim_nothing_for_other_regions(tmp_path, capsys, monkeypatch)
         service.stop()
 
     (data / "regions/eu-west-1").rename(tmp_path / "lost")
+    (data / "has-region-eu-west-1").unlink()
     monkeypatch.setattr(key_rotation, "_MAX_CHECKS", 1)
     with running_keystead(data, "--events") as service:
         assert "is rotated" not in run(f"key rotate {other}", ExitStatus.WAITING)

@@ -142,7 +142,7 @@ def test_related_keys_agree_after_the_front_end_was_killed_during_rotations(tmp_
 
 
 def test_a_replica_can_be_shredded_after_its_primary_region_was_lost(tmp_path: Path) -> None:
-    """Starting without that region removes it from the partners, and nobody waits for it."""
+    """Only an explicit step gives up that region. It is then no partner any more, and nobody waits for it."""
     data = tmp_path / "data"
     with running_keystead(data, "--region", NEAR, "--region", FAR) as service:
         near, far = service.create_client(NEAR), service.create_client(FAR)
@@ -150,12 +150,12 @@ def test_a_replica_can_be_shredded_after_its_primary_region_was_lost(tmp_path: P
         far.replicate_key(KeyId=key, ReplicaRegion=NEAR, Policy=SHREDDABLE_POLICY)
         wait_until(lambda: near.describe_key(KeyId=key)["KeyMetadata"]["KeyState"] == "Enabled")
     (data / "regions" / FAR).rename(tmp_path / "lost")
+    refused = run_keystead_command("up", "--data", str(data), "--port", "0")
+    Path(refused.stderr.partition("run: rm ")[2].strip()).unlink()
     with running_keystead(data) as service:
         response = partial(call_extension_operation, service.endpoint, service.environment)
         response("ShredKey", {"KeyId": key})
         wait_until(lambda: response("DescribeShredding", {"KeyId": key}).get("GivenUpRegion") == FAR)
-    again = run_keystead_command("up", "--data", str(data), "--port", "0", "--region", NEAR, "--region", FAR)
-    assert "would start without its keys" in again.stderr
 
 
 def _has_rotation_count(clients: tuple[Any, ...], key: str, rotations: int) -> bool:

@@ -66,9 +66,18 @@ def test_a_failing_disk_does_not_shorten_the_matches(tree, monkeypatch, pattern)
         list(presence.glob(tree, pattern))
 
 
-def test_the_directory_of_another_user_has_no_matches(tree, monkeypatch):
+@pytest.mark.parametrize("pattern", ["[ab]/audit", "[ab]/a*"])
+def test_the_directory_of_another_user_is_skipped_only_on_request(tree, monkeypatch, pattern):
     fail_below(monkeypatch, tree / "b", errno.EACCES)
-    assert sorted(presence.glob(tree, "[ab]/audit")) == [tree / "a/audit"]
+    with pytest.raises(PermissionError):
+        list(presence.glob(tree, pattern))
+    assert list(presence.glob(tree, pattern, skips_forbidden=True)) == [tree / "a/audit"]
+
+
+def test_the_root_of_a_volume_can_be_searched_without_root(tree, monkeypatch):
+    (tree / "lost+found").mkdir()
+    fail_below(monkeypatch, tree / "lost+found", errno.EACCES)
+    assert len(list(presence.glob(tree, "*/audit/*.log"))) == 3
 
 
 def test_a_data_directory_on_a_failing_disk_does_not_pass_for_a_new_one(tmp_path, monkeypatch):

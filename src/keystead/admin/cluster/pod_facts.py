@@ -36,7 +36,7 @@ class PodFacts(msgspec.Struct, frozen=True):
 
 def collect_pod_facts(role: str) -> PodFacts:
     """Query every process of this pod."""
-    sockets = presence.glob(locate_in_pod(production.RUNTIME_DIRECTORY), "*/monitoring")
+    sockets = presence.glob(locate_in_pod(production.RUNTIME_DIRECTORY), "*/monitoring", skips_forbidden=True)
     addresses = {path.parent.name: f"unix:{path}" for path in sockets}
     reports = asyncio.run(read_reports_from_processes(UnixNetwork(), addresses))
     if role not in {service_names.FRONT_END_SERVICE, service_names.IDENTITY_SERVICE}:

@@ -115,7 +115,11 @@ def _make_absolute(path: str) -> Path:
 
 def _read_files(paths: Sequence[Path], output: Path | None) -> dict[str, bytes | None]:
     """Return the named files, and an empty one for each file that the command must not overwrite."""
-    taken = [path for suffix in _DEFAULT_OUTPUT_SUFFIXES for path in presence.glob(Path.cwd(), f"*{suffix}")]
+    taken = [
+        path
+        for suffix in _DEFAULT_OUTPUT_SUFFIXES
+        for path in presence.glob(Path.cwd(), f"*{suffix}", skips_forbidden=True)
+    ]
     if output is not None and presence.is_dir(output):
         taken += [path for path in output.iterdir() if path.suffix in _CLIENT_FILE_SUFFIXES]
     files: dict[str, bytes | None] = dict.fromkeys(map(str, taken), b"")

@@ -289,7 +289,7 @@ def build_plan(
     )
     regions = tuple(dict.fromkeys((region, *directory.list_additional_regions(), *options.regions)))
     check_account_and_regions(account, regions)
-    directory.check_new_regions(regions)
+    directory.check_regions(regions)
     if installation is not None and "--bounded-history" in options.given:
         _require_bounded_history(directory)
     if installation is not None and (warning := clone_checks.find_machine_warning(directory.path)):

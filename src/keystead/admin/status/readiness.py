@@ -58,7 +58,7 @@ def _suggest_archiving(configuration: Path, root: Path) -> str:
         return format_command("host", "add-service", "audit", "--audit-archive", "DIRECTORY-OR-URL", root=root)
     sockets = production.RUNTIME_DIRECTORY / production.SOCKET_DIRECTORY_FOR_IAM_AUDIT
     if compose.has_shipped_file() and not any(
-        presence.glob(sockets, "*.sock")
+        presence.glob(sockets, "*.sock", skips_forbidden=True)
     ):  # no command in a container can restart another
         modules = service_names.read_module_list(production.STATE_DIRECTORY)
         return format_compose_command("restart", service_names.AUTHENTICATION_SERVICE, *modules)

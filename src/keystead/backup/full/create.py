@@ -36,7 +36,6 @@ from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     KEPT_RECEIPTS_DIRECTORY,
     LOG_DIRECTORY,
-    LOST_AND_FOUND_DIRECTORY,
     MIGRATION_COPY_DIRECTORY,
     OBJECT_STORE_DIRECTORY,
     PRUNED_TOKENS_DIRECTORY,
@@ -85,9 +84,8 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
         str(OBJECT_STORE_DIRECTORY),
         production.KEY_REPOSITORY_DIRECTORY.name,
         "lock",
-        "lost+found",
         ".gitignore",
-        LOST_AND_FOUND_DIRECTORY,
+        presence.LOST_AND_FOUND_DIRECTORY,
         WRITER_DIRECTORY.name,
         verification_cache.CACHE_FILE,
     }
@@ -95,7 +93,17 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
 )
 """Files that are recreated at startup, databases and their copies, and regions and objects (backed up separately)."""
 _EXCLUDED_SUBDIRECTORIES: Final = frozenset(
-    {PRUNED_TOKENS_DIRECTORY, KEPT_RECEIPTS_DIRECTORY, MIGRATION_COPY_DIRECTORY, f"{MIGRATION_COPY_DIRECTORY}.new"}
+    {
+        PRUNED_TOKENS_DIRECTORY,
+        KEPT_RECEIPTS_DIRECTORY,
+        MIGRATION_COPY_DIRECTORY,
+        f"{MIGRATION_COPY_DIRECTORY}.new",
+        presence.LOST_AND_FOUND_DIRECTORY,
+        RECOVERY_COPY_DIRECTORY.name,  # on a coordinator's volume
+        full_files.DIRECTORY,
+        # It is newer than the copied database, so after a restore its extra entries would be reported as lost changes.
+        journal_copy.JOURNAL_DIRECTORY,
+    }
 )
 _SELECT_NEWEST_VERSION: Final = "SELECT COALESCE(MAX(version), 0) FROM domain_tokens WHERE stage = ?"
 _DOCUMENT_SYNC_TIMEOUT_SECONDS: Final = 30
@@ -350,15 +358,20 @@ def _copy_directory(source: Path, target: Path, *, root_slots: bool) -> None:
 
 
 def _read_files(directory: Path) -> dict[Path, bytes]:
-    """Return the content of the files to back up, by relative path.
+    """Return the content of the files to back up, by relative path; raises OSError if any part cannot be read.
 
     Each file is opened relative to the directory in which it was found. Otherwise the service that owns the directory
     could swap it for a symlink to something that only root can read.
     """
+
+    def raise_unless_deleted(error: OSError) -> None:
+        if not isinstance(error, FileNotFoundError):
+            raise OSError(error.errno, error.strerror, f"{error.filename} in {directory}")
+
     files = {}
     with suppress(FileNotFoundError):
-        for parent, subdirectories, names, directory_fd in os.fwalk(directory):
-            subdirectories[:] = set(subdirectories) - _EXCLUDED_SUBDIRECTORIES
+        for parent, subdirectories, names, directory_fd in os.fwalk(directory, onerror=raise_unless_deleted):
+            subdirectories[:] = [name for name in subdirectories if _is_included_directory(Path(parent, name))]
             for path in filter(_is_included_file, (Path(parent, name) for name in sorted(names))):
                 with suppress(FileNotFoundError):  # the caller reads again, and so notices any other change
                     files[path.relative_to(directory)] = read_regular_file(path, directory_fd)
@@ -369,21 +382,17 @@ def _list_files(directory: Path) -> list[Path]:
     return sorted(path for path in directory.rglob("*") if _is_included_file(path))
 
 
+def _is_included_directory(path: Path) -> bool:
+    """Return whether to back up a directory's files. Audit trails change constantly, and are archived instead."""
+    is_trail = path.name == AUDIT_DIRECTORY or path.name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
+    # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.
+    is_of_archiver = path.match("authentication/archiver")
+    return not (is_trail or is_of_archiver or path.name in _EXCLUDED_SUBDIRECTORIES)
+
+
 def _is_included_file(path: Path) -> bool:
-    """Return whether to back up a file. Audit trails are excluded: they change constantly and are archived."""
-    parent_name = path.parent.name
-    is_trail = parent_name == AUDIT_DIRECTORY or parent_name.startswith(schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX)
-    is_trail = is_trail or path.name.endswith((EXTENT_FILE_SUFFIX, ACKNOWLEDGED_FILE_SUFFIX))
-    is_left_out = is_trail or path.name.endswith(".new") or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
+    is_left_out = path.name.endswith((EXTENT_FILE_SUFFIX, ACKNOWLEDGED_FILE_SUFFIX, ".new"))
     is_left_out = is_left_out or path.name in {*state_files.HOST_ONLY_FILES, CLOCK_HISTORY_FILE}
     is_left_out = is_left_out or path.name in {PUBLIC_PLACE_FILE, MACHINES_FILE}
-    # In a pod, the archiver keeps its positions in the trail on the service's volume, as another user.
-    is_left_out = is_left_out or path.parent.match("authentication/archiver")
-    is_left_out = is_left_out or parent_name == RECOVERY_COPY_DIRECTORY.name  # on a coordinator's volume
-    # The host's journal copy is excluded. It is newer than the copied database, so after a restore its extra entries
-    # would be reported as lost changes.
-    return (
-        presence.is_file(path)
-        and not is_left_out
-        and parent_name not in {journal_copy.JOURNAL_DIRECTORY, full_files.DIRECTORY}
-    )
+    is_left_out = is_left_out or path.name == builtin_database.CLIENT_CERTIFICATE_FILE
+    return presence.is_file(path) and not is_left_out and _is_included_directory(path.parent)

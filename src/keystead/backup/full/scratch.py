@@ -62,7 +62,7 @@ def create_scratch(disk_directory: Path | None = None, *, needs_memory: bool = T
 def create_temporary_directory(parent: Path) -> Iterator[Path]:
     """Yield a private directory in ``parent``, and remove those that killed processes have left there."""
     parent = resolve_private_directory(parent)
-    for leftover in presence.glob(parent, f"{SCRATCH_PREFIX}*"):
+    for leftover in presence.glob(parent, f"{SCRATCH_PREFIX}*", skips_forbidden=True):
         # An empty directory may be so new that its owner has not locked it yet.
         with suppress(OSError), _lock(leftover):
             if leftover.lstat().st_uid == os.geteuid() and any(leftover.iterdir()):

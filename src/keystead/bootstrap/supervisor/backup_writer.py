@@ -23,7 +23,7 @@ async def watch_backup_requests(data: Path, log_file: Path | None = None) -> Non
     while True:
         await asyncio.sleep(POLL_INTERVAL_SECONDS)
         with suppress(OSError):  # the coordinator reports a writer that does not start
-            if any(presence.glob(data, REQUEST_PATTERN)):
+            if any(presence.glob(data, REQUEST_PATTERN, skips_forbidden=True)):
                 await _run_writer(data, log_file or data / LOG_DIRECTORY / "backup.log")
 
 

@@ -43,6 +43,7 @@ from tests.simulators.audit_trails import (
     write_audit_file,
 )
 from tests.simulators.parties import FIXED_NOW_MS, Parties, make_module_identity, make_person, make_quorum_rule
+from tests.unit.host.ownership import run_with_closed_directory
 
 ADA = make_person("ada")
 PARTIES = Parties([ADA], ("module-1", "module-2"), QuorumRules(make_quorum_rule(1, ADA)))
@@ -273,6 +274,15 @@ def test_a_copy_of_all_trails_is_read_in_place(data: Path, tmp_path: Path, monke
 
     shutil.copy(data / INSTALLATION_FILE, copy)  # now it may be a stranger's installation
     assert run_cli(["audit", "show", "--trail", trail]) == ExitStatus.REFUSED
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["verify", "show"])
+def test_a_directory_that_cannot_be_read_does_not_pass_for_one_without_a_trail(data, tmp_path, command):
+    copy = shutil.copytree(data, tmp_path / "copy", ignore=shutil.ignore_patterns(INSTALLATION_FILE))
+    result = run_with_closed_directory(copy / "module-2", "audit", command, "--trail", copy)
+    assert (result.returncode, result.stdout) == (ExitStatus.NOT_FOUND, "")
+    assert f"Permission denied: {copy / 'module-2'}" in result.stderr
 
 
 def test_an_intact_audit_trail_passes_verification(shell: Shell) -> None:

@@ -94,15 +94,16 @@ def test_a_copy_warns_that_it_shares_a_postgresql_database(
     assert not is_warned(copy)
 
 
-def test_a_region_whose_directory_is_missing_is_not_created_anew(tmp_path: Path) -> None:
+def test_a_region_whose_directory_is_missing_is_neither_created_anew_nor_given_up(tmp_path: Path) -> None:
     directory = make_initialized_directory(tmp_path, "eu-west-1")
     make_initialized_directory(tmp_path / REGIONS_DIRECTORY / "us-east-1", "us-east-1")
     directory.remember_regions()
     (tmp_path / REGIONS_DIRECTORY).rename(tmp_path / "moved")
-    assert list_planned_regions(directory) == ("eu-west-1",)
-    with pytest.raises(OperatorError, match="us-east-1 has existed") as refusal:
-        list_planned_regions(directory, "eu-west-1", "us-east-1")
+    for asked in ((), ("eu-west-1", "us-east-1")):
+        with pytest.raises(OperatorError, match="region us-east-1 is missing") as refusal:
+            list_planned_regions(directory, *asked)
     Path(refusal.value.next_step.partition("run: rm ")[2]).unlink()
+    assert list_planned_regions(directory) == ("eu-west-1",)
     assert list_planned_regions(directory, "eu-west-1", "us-east-1") == ("eu-west-1", "us-east-1")
 
 

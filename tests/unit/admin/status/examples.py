@@ -77,6 +77,7 @@ from keystead.core.synchronous_commits import ReplicationState
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.host import service_names
 from keystead.host.advice import Selection, format_command, get_layout, select_cluster, select_installation
+from keystead.host.data_directory import DataDirectory, MissingRegion
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import ComposeLayout, LayoutName, SystemdLayout
 from keystead.output.printing import print_result
@@ -401,6 +402,8 @@ def break_continuous_backup() -> Iterator[Finding]:
 def neglect_regions_and_object_store() -> Iterator[Finding]:
     for report in (None, automatic_status.AutomaticBackupReport(target="TARGET", recipients=[])):
         yield from coverage.find_region_problems(DATA, {"us-west-2": report}, has_automatic_backups=True)
+    with patch.object(DataDirectory, "list_missing_regions", return_value=[MissingRegion("us-west-2", DATA)]):
+        yield from coverage.find_region_problems(DATA, {}, has_automatic_backups=True)
     yield from judge([("us-west-2", DATA / "regions/us-west-2")], full_object_store=DATA / "object-store")
 
 

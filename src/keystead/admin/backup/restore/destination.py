@@ -18,7 +18,6 @@ from keystead.host.config import production
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     INSTALLATION_FILE,
-    LOST_AND_FOUND_DIRECTORY,
     REGIONS_DIRECTORY,
     SQLITE_FILE,
 )
@@ -92,7 +91,7 @@ def move_scratch(scratch: Scratch, directory: Path) -> None:
 def _require_empty(data: Path) -> None:
     if not presence.exists(data):
         return
-    ignored = (SCRATCH_PREFIX, restore_marker.MARKER_FILE, LOST_AND_FOUND_DIRECTORY)
+    ignored = (SCRATCH_PREFIX, restore_marker.MARKER_FILE, presence.LOST_AND_FOUND_DIRECTORY)
     if not presence.is_dir(data) or not all(path.name.startswith(ignored) for path in data.iterdir()):
         raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
 

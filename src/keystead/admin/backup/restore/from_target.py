@@ -25,7 +25,12 @@ from keystead.backup.state.plan import BackupPlan, read_bucket_certificates
 from keystead.core.backup.ways_back import WayKind, has_way
 from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.advice import is_cluster_selected
-from keystead.host.data_directory import REGIONS_DIRECTORY, find_main_data_directory, read_region_installations
+from keystead.host.data_directory import (
+    REGIONS_DIRECTORY,
+    DataDirectory,
+    find_main_data_directory,
+    read_region_installations,
+)
 from keystead.host.restore_marker import is_staging_directory
 from keystead.host.system import HostClock
 from keystead.output.formatting import format_command
@@ -172,13 +177,18 @@ def _name_missing_regions(
     is_partial = options.source.until is not None or survey.is_single_file(options.source)
     is_partial = is_partial or not first.stream.newest.regions
     report.left_out.extend(options.elsewhere.values())
+    lacking = []
     for domain in sorted(names.keys() - restored - options.elsewhere.keys()):
         keys = [key_id for rows in known.get(domain, HostKnowledge()).inventories[:1] for key_id in rows.key_ids]
-        lacking = [names[domain], *(f"key {key_id}" for key_id in keys)]
-        if is_partial:
-            report.left_out.extend(lacking)
-        else:
-            report.gaps.extend(f"the target has no usable backup of {name}" for name in lacking)
+        lacking += [names[domain], *(f"key {key_id}" for key_id in keys)]
+    # If a region was missing when the backup was taken, only its marker tells of it.
+    described = {region for regions in lists for region in regions} | {one.region for one in report.regions}
+    marked = [missing.region for missing in DataDirectory(first.scratch.directory).list_missing_regions()]
+    lacking += [f"the region {region}" for region in marked if region not in described]
+    if is_partial:
+        report.left_out.extend(lacking)
+    else:
+        report.gaps.extend(f"the target has no usable backup of {name}" for name in lacking)
 
 
 def _compare_domains(results: Mapping[Path, Candidate], against: Path, *, dry_run: bool) -> Iterator[Remark]:

@@ -12,7 +12,7 @@ from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import production, schema
 from keystead.host.config.toml_io import load
-from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY
+from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, REGIONS_DIRECTORY, DataDirectory
 from keystead.host.endpoint import Endpoint
 from keystead.output.formatting import format_command, format_time
 from keystead.primitives import presence
@@ -47,7 +47,9 @@ def _is_restored_with(region: AutomaticBackupReport | None, first: AutomaticBack
 def find_region_problems(
     data: Path, regions: Mapping[str, AutomaticBackupReport | None], *, has_automatic_backups: bool
 ) -> Iterator[Finding]:
-    """Yield a problem for each additional region whose backups do not work, or that is left out of the host's."""
+    """Yield a problem for each additional region that is missing, or that has no working backups."""
+    for missing in DataDirectory(data).list_missing_regions():
+        yield Finding("region-missing", Severity.PROBLEM, missing.problem, missing.next_step)
     for name, report in regions.items():
         if report is None:
             if has_automatic_backups:

@@ -219,7 +219,7 @@ def _check_operators_are_in_domain(names: Iterable[str], domain: str, incoming: 
 def _create_domain(incoming: data_directory.DataDirectory, options: HostOptions, operators: Mapping[str, Path]) -> None:
     """Create a new domain in the staging directory ``incoming``. Its files are installed on the host later."""
     plan = production_host.build_first_start_plan(incoming, options, operators)
-    incoming.check_new_regions(plan.regions)
+    incoming.check_regions(plan.regions)
     announce_new_previews(incoming, plan)
     for name, key in operators.items():
         _ensure_operator_key(key, name)

@@ -3,6 +3,7 @@
 import errno
 import re
 import shlex
+import shutil
 import subprocess
 from pathlib import Path
 from tempfile import gettempdir
@@ -14,13 +15,14 @@ from msgspec.structs import replace
 from keystead.admin.backup.files import destination
 from keystead.backup.full import create, recovery_keys
 from keystead.host import volumes
+from keystead.host.data_directory import DataDirectory
 from keystead.host.exit_status import ExitStatus
 from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.rotations import SqlRotationRepository
 from keystead.primitives import age
 from tests.forking.programs import get_keystead_command
 from tests.simulators import backup_host
-from tests.unit.host.ownership import give_to_another_user
+from tests.unit.host.ownership import give_to_another_user, run_with_closed_directory
 
 pytestmark = pytest.mark.slow
 site, host = backup_host.site, backup_host.host
@@ -104,6 +106,38 @@ def test_a_file_lacks_the_other_regions_and_the_advised_directory_has_them(site,
     Path(further["file"]).unlink()
     (gap,) = site.restore("--from", "DIRECTORY", status=ExitStatus.REFUSED)["gaps"]
     assert "the region us-west-2" in gap
+
+
+@pytest.mark.parametrize("is_mount_point_left", [False, True])
+def test_a_copy_lacks_a_missing_region_until_that_is_given_up(site, host, west, is_mount_point_left):
+    DataDirectory(host.data).remember_regions()
+    shutil.rmtree(west.data)
+    if is_mount_point_left:
+        west.data.mkdir()
+    Path("copies").mkdir()
+    assert Path(copy(host, "copies", status=ExitStatus.WAITING)["file"]).exists()
+    (marker,) = re.findall(r"give up the region's keys, run: rm (.*)", site.messages)
+    (gap,) = site.restore("--from", "copies", "--data", "restored", status=ExitStatus.REFUSED)["gaps"]
+    assert "the region us-west-2" in gap
+    site.restore("--from", "copies", "--data", "restored", "--accept-gap")
+    assert "the region us-west-2 is missing" in site.messages
+    Path(marker).unlink()
+    copy(host, "copies")
+
+
+@pytest.mark.parametrize("name", ["module-1", "module-1/inner", "coordinator/inner"])
+def test_no_copy_is_written_without_a_directory_that_cannot_be_read(host, name):
+    (closed := host.data / name).mkdir(parents=True, exist_ok=True)
+    result = run_with_closed_directory(closed, "backup", "--to", "copy.age", "--data", host.data)
+    assert (result.returncode, Path("copy.age").exists()) == (ExitStatus.NOT_FOUND, False)
+    assert closed.name in result.stderr
+
+
+@pytest.mark.parametrize("name", ["lost+found", "module-1/lost+found", "module-1/audit"])
+def test_a_copy_needs_no_access_to_what_it_leaves_out(host, name):
+    (closed := host.data / name).mkdir(exist_ok=True)
+    result = run_with_closed_directory(closed, "backup", "--to", "copy.age", "--data", host.data)
+    assert result.returncode == ExitStatus.DONE, result.stderr
 
 
 @pytest.mark.parametrize("damaged", ["first", "further"])
