@@ -193,6 +193,14 @@ class Connection(asyncio.Protocol, Responder):
         return self._memory.reserve(size)
 
     def respond(self, response: HttpResponse) -> None:
+        """Send the response to the current request in the next iteration of the event loop.
+
+        A write can make the kernel switch to another process. In the middle of a batch of results, that delays the
+        other responses and shrinks the next batches, which costs a front end about a tenth of its rate.
+        """
+        self._loop.call_soon(self._send_response, response)
+
+    def _send_response(self, response: HttpResponse) -> None:
         """Send the response to the current request, then serve or await the next one."""
         request, self._request = self._request, None
         reader, transport = self._reader, self._transport

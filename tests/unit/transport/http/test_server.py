@@ -91,6 +91,23 @@ def test_a_response_can_close_its_connection() -> None:
     asyncio.run(script())
 
 
+def test_no_response_is_written_while_the_application_works_on_its_batch() -> None:
+    async def script() -> None:
+        asked = asyncio.Queue()
+        listener = socket.create_server(("127.0.0.1", 0))
+        server = HttpServer(lambda *request: asked.put_nowait(request), HostClock())
+        async with server.serve_in_background(listener):
+            with socket.create_connection(listener.getsockname()) as client:
+                client.sendall(REQUEST)
+                client.setblocking(False)  # noqa: FBT003 - takes no keyword
+                echo_scheme(*await asked.get())
+                with pytest.raises(BlockingIOError):
+                    client.recv(1)
+                assert await asyncio.get_running_loop().sock_recv(client, 12) == b"HTTP/1.1 200"
+
+    asyncio.run(script())
+
+
 def test_shutdown_waits_for_a_body_in_transit() -> None:
     """The client has begun its request, and cannot know that it should not go on."""
 
