@@ -12,14 +12,25 @@ from benchmarks.report import Figure, Options
 _FILES_PER_SECOND: Final = 500
 """For each of ``--seconds``, so that the default is 2,000."""
 _OUTPUTS: Final = ("ours.enc", "ours", "theirs.enc", "theirs")
+_START_PEER: Final = """
+import argparse, sys
+from aws_encryption_sdk_cli import cli
+del argparse._MutuallyExclusiveGroup.add_mutually_exclusive_group
+sys.exit(cli())
+"""
+"""The peer nests groups of options, which Python 3.14 refuses. Without that refusal, both run on the same Python."""
 
 
 def measure(options: Options) -> list[Figure]:
     """Return the CPU time of each command, and its ratio to that of the peer."""
     count = round(options.seconds * _FILES_PER_SECOND)
-    peer = (find_program(".venv-peers/bin/aws-encryption-cli"), "--recursive", "--suppress-metadata", "--suffix")
+    python = find_program(".venv-peers/bin/python")
     random = secrets.SystemRandom()
     with open_shell() as shell:
+        program = shell.folder / "aws-encryption-cli"
+        program.write_text(f"#!{python}{_START_PEER}")
+        program.chmod(0o700)
+        peer = (program, "--recursive", "--suppress-metadata", "--suffix")
         for number in range(count):  # new names and sizes in each run: up to three levels, and up to 32 KiB
             path = shell.folder.joinpath("plain", *random.choices("abcde", k=random.randrange(4)), f"{number}.txt")
             path.parent.mkdir(parents=True, exist_ok=True)
