@@ -20,6 +20,8 @@ from keystead.host.data_directory import (
     INSTALLATION_FILE,
     REGIONS_DIRECTORY,
     SQLITE_FILE,
+    DataDirectory,
+    find_shared_services_directory,
 )
 from keystead.host.directory_stamp import hide_from_git, write_stamp
 from keystead.host.safe_paths import write_new_file
@@ -50,6 +52,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             restored = work / "data"
             restored.mkdir(mode=0o700)
             yield restored
+            _require_named_region(restored, data)
             hide_from_git(restored)
             record_restore_point(restored)
             for region in [restored, *presence.glob(restored, f"{REGIONS_DIRECTORY}/*")]:
@@ -94,6 +97,16 @@ def _require_empty(data: Path) -> None:
     ignored = (SCRATCH_PREFIX, restore_marker.MARKER_FILE, presence.LOST_AND_FOUND_DIRECTORY)
     if not presence.is_dir(data) or not all(path.name.startswith(ignored) for path in data.iterdir()):
         raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
+
+
+def _require_named_region(restored: Path, data: Path) -> None:
+    """Refuse another region in the directory of an additional one, for which it would pass from then on."""
+    installation = DataDirectory(restored).read_installation()
+    if find_shared_services_directory(data) != data and installation and installation.region != data.name:
+        raise ForbiddenError(
+            f"nothing was restored, because the backup is of the region {installation.region}, and not of {data.name}",
+            f"use a backup of {data.name}, or choose another directory with --data",
+        )
 
 
 def _require_encrypted_place(data: Path) -> None:

@@ -177,8 +177,13 @@ def _name_missing_regions(
     is_partial = options.source.until is not None or survey.is_single_file(options.source)
     is_partial = is_partial or not first.stream.newest.regions
     report.left_out.extend(options.elsewhere.values())
+    # A region that was given up and created anew has left the backups of its earlier domain in the target.
+    present = {region for region, domain in first.stream.newest.regions.items() if domain in restored}
+    earlier = {domain for regions in lists for region, domain in regions.items() if region in present}
+    earlier -= restored | known.keys()
+    report.left_out.extend(f"the earlier domain {domain[:16]} of {names[domain]}" for domain in sorted(earlier))
     lacking = []
-    for domain in sorted(names.keys() - restored - options.elsewhere.keys()):
+    for domain in sorted(names.keys() - restored - earlier - options.elsewhere.keys()):
         keys = [key_id for rows in known.get(domain, HostKnowledge()).inventories[:1] for key_id in rows.key_ids]
         lacking += [names[domain], *(f"key {key_id}" for key_id in keys)]
     # If a region was missing when the backup was taken, only its marker tells of it.

@@ -311,6 +311,29 @@ def test_one_restore_covers_all_regions_and_names_one_without_backups(site):
     assert site.restore("--data", "new/regions/us-west-2")["region"] == "us-west-2"
 
 
+def test_the_directory_of_an_additional_region_takes_no_other_region(site, host):
+    host.set_up()
+    west = host.data / "regions/us-west-2"
+    site.restore("--data", west, "--accept-gap", status=REFUSED)
+    assert "of the region us-east-1, and not of us-west-2" in site.messages
+    assert not west.exists()
+
+
+def test_a_region_that_was_created_anew_has_no_gap_for_its_earlier_domain(site, host):
+    earlier = site.create_host("original/regions/us-west-2", "us-west-2")
+    host.set_up()
+    earlier.set_up()
+    shutil.rmtree(earlier.data)
+    site.create_host("original/regions/us-west-2", "us-west-2").set_up()
+    assert site.restore(status=REFUSED)["gaps"] == ["the target has no usable backup of the region us-west-2"]
+    host.back_up()
+    report = site.restore()
+    assert report["gaps"] == []
+    assert report["left_out"] == [
+        f"the earlier domain {earlier.domain.state.domain.hex()[:16]} of the region us-west-2"
+    ]
+
+
 def test_a_backup_of_version_0_5_is_restored_although_it_names_no_regions(site, monkeypatch):
     monkeypatch.setattr("keystead.admin.backup.common.writer._list_regions", lambda _data: {})
     (file,) = site.create_host().set_up().stream.glob("*.age")
