@@ -16,7 +16,7 @@ from keystead.cli.help_layout import (
     show_flags_without_values,
 )
 from keystead.cli.ignored_options import parse_levels, refuse_ignored_options
-from keystead.cli.selection import check_installation, read_selection, split_cluster_options
+from keystead.cli.selection import check_installation, list_skipped_regions, read_selection, split_cluster_options
 from keystead.cli.top_level import COMMAND_GROUPS, app
 from keystead.errors import OperatorError, UsageError
 from keystead.host import manual
@@ -132,7 +132,7 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
         selection = read_selection(commands, arguments)
         with select_installation(selection):
             check_installation(commands, arguments, selection)
-            commands(arguments)
+            return _run_selected_command(commands, arguments, selection)
     except OperatorError as error:
         with select_installation(selection):
             print_message(complete_commands(error.problem), *error.details, complete_commands(error.next_step))
@@ -153,4 +153,19 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
             "use UTF-8 names for files and directories, and set a locale such as C.UTF-8",
         )
         return ExitStatus.FAILED
-    return 0
+
+
+def _run_selected_command(commands: TyperGroup, arguments: list[str], selection: Selection) -> int:
+    """Run a command, and turn its success into a partial result if it had to leave out a missing region."""
+    status = ExitStatus.DONE
+    try:
+        commands(arguments)
+    except SystemExit as system_exit:
+        if system_exit.code not in {ExitStatus.DONE, ExitStatus.WAITING}:
+            raise
+        status = ExitStatus(system_exit.code)
+    for missing in list_skipped_regions(commands, arguments, selection):
+        problem = f"the result is incomplete, because {missing.problem}"
+        print_message(problem, missing.next_step, "if the region comes back, repeat this command")
+        status = ExitStatus.WAITING
+    return status

@@ -8,11 +8,17 @@ from typing import Any, Final
 
 from keystead.cli import shell_selection
 from keystead.cli.ignored_options import parse_levels
-from keystead.errors import UsageError
+from keystead.errors import OperatorError, UsageError
 from keystead.host.advice import HOST_COMMANDS_WITH_DATA, Selection, is_among
 from keystead.host.config import production
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
-from keystead.host.data_directory import CREDENTIALS_FILE, REGIONS_DIRECTORY, find_main_data_directory
+from keystead.host.data_directory import (
+    CREDENTIALS_FILE,
+    REGIONS_DIRECTORY,
+    DataDirectory,
+    MissingRegion,
+    find_main_data_directory,
+)
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.directory_stamp import has_valid_stamp
 from keystead.host.layout import ComposeLayout, KubernetesLayout, Layout, SystemdLayout
@@ -31,6 +37,13 @@ _COMMANDS_FOR_OLD_DATA: Final = (
     "upgrade",
 )
 """Like the commands for clones, these store nothing that has a format level, or prepare the migration."""
+_COMMANDS_FOR_ALL_REGIONS: Final = (
+    *("backup", "backup continuous", "backup drill", "backup list", "backup now", "backup setup"),
+    *("backup recipient add", "backup recipient remove", "backup recipient replace"),
+    *("host replace-keys", "repository confirm-clock", "shred finish", "take-over"),
+)
+_OPTIONS_FOR_ALL_REGIONS: Final = {"audit show": "--access-key", "status": "--exposed-at"}
+"""With its option, each of these commands covers all regions of a host too."""
 
 
 def split_cluster_options(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
@@ -88,6 +101,19 @@ def check_installation(root: Any, arguments: Sequence[str], selection: Selection
     clone_checks.check_command(command, selection.data or default)
     if not is_among(command, _COMMANDS_FOR_OLD_DATA):
         old_data.require_migrated(command, selection.data or default)
+
+
+def list_skipped_regions(root: Any, arguments: Sequence[str], selection: Selection) -> list[MissingRegion]:  # noqa: ANN401
+    """Return the missing regions of the selected host, if the command is meant to cover all of its regions."""
+    path, options = _read_options(root, arguments)
+    command = " ".join(path)
+    is_for_all = command in _COMMANDS_FOR_ALL_REGIONS or options.get(_OPTIONS_FOR_ALL_REGIONS.get(command, ""))
+    if not is_for_all or {"-h", "--help"} & {*arguments}:
+        return []
+    try:
+        return DataDirectory(selection.data or shell_selection.choose_default_directory()).list_missing_regions()
+    except OSError, OperatorError:  # a command that needs this directory has reported that
+        return []
 
 
 def _read_options(root: Any, arguments: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:  # noqa: ANN401

@@ -141,7 +141,10 @@ class MissingRegion(msgspec.Struct, frozen=True):
     def next_step(self) -> str:
         """How to bring the region back, or to give it up."""
         marker = shlex.quote(str(self.data / f"{_REGION_MARKER_PREFIX}{self.region}"))
-        return f"put that directory back, or restore its backup there; to give up the region's keys, run: rm {marker}"
+        return (
+            "put that directory back, or restore its backup there. "
+            f"To give up its keys, omit its --region from now on, and run: rm {marker}"
+        )
 
 
 def find_main_data_directory(data: Path) -> Path:

@@ -90,3 +90,33 @@ def test_a_region_keeps_its_own_target_and_has_its_own_drill(tmp_path):
         assert run_keystead_command(*shlex.split(left_out.partition(": keystead ")[2])).returncode == 0
         assert run(data, "backup", "setup", "--to", tmp_path / "target", "--keep", "30")["further_regions"] == []
         assert read_status_json(west)["automatic_backup"]["target"] == str(own)
+
+
+def test_no_command_for_all_regions_succeeds_without_one_and_a_repetition_completes_it(tmp_path):
+    data, key = tmp_path / "data", tmp_path / "second.key"
+    west = data / "regions/us-west-2"
+    replacement = ("backup", "recipient", "replace", "--recovery-key", key)
+    with running_keystead(data, *REGIONS):
+        set_up(data)
+        west.rename(tmp_path / "away")
+        for command in (
+            ("backup", "drill", "--recovery-key", tmp_path / "first.key"),
+            replacement,
+            ("backup", "now"),
+            ("backup", "list"),
+            ("shred", "finish", "--output", tmp_path / "receipts"),
+            ("audit", "show", "--access-key", "AKIA" + "A" * 16),
+        ):
+            result = run_keystead_command(*map(str, command), "--data", str(data))
+            assert (result.returncode, "region us-west-2 is missing" in result.stderr) == (6, True), result
+        assert "region-missing" in str(read_status_json(data)["findings"])
+        run(data, "domain", "show")
+
+        (tmp_path / "away").rename(west)
+        replaced = run(data, *replacement)
+        assert replaced["further_regions"][0]["recipients"] == replaced["recipients"]
+        run(data, "backup", "drill", "--recovery-key", key)
+
+        run(west, "backup", "continuous", "--off")
+        result = run_keystead_command("backup", "now", "--data", str(data))
+        assert (result.returncode, "us-west-2 has no automatic backups" in result.stderr) == (6, True)

@@ -1,4 +1,4 @@
-"""Says what a stored backup lacks: the host's settings, a missing region, or the volume of a pod."""
+"""Says what a stored backup lacks besides keys: the host's settings, or the volume of a pod."""
 
 from pathlib import Path
 from typing import Final
@@ -9,7 +9,6 @@ from keystead.admin.backup.common.proof import ProofResult
 from keystead.backup.settings.reading import explain_unreadable_settings
 from keystead.backup.state.continuous_files import read_catalog, read_state_file
 from keystead.host.advice import format_command
-from keystead.host.data_directory import DataDirectory
 from keystead.host.exit_status import ExitStatus
 from keystead.output.result import Remark, Result
 
@@ -45,16 +44,12 @@ def describe_omissions(data: Path) -> Result:
     """Return a verdict with exit status 6 if the last automatic backup is incomplete; raises OSError."""
     if problem := describe_lacking_parts(data):
         return Result(headlines=[Remark(problem)], status=ExitStatus.WAITING)
-    return describe_missing_data(data)
+    return describe_missing_settings(data)
 
 
-def describe_missing_data(data: Path) -> Result:
-    """Return a verdict with exit status 6 if this host's backups lack a region or its settings."""
-    problems = [
-        Remark(f"the backup is stored, but {missing.problem}", [missing.next_step])
-        for missing in DataDirectory(data).list_missing_regions()
-    ]
+def describe_missing_settings(data: Path) -> Result:
+    """Return a verdict with exit status 6 if this host's backups lack its settings."""
     if reason := explain_unreadable_settings(data):
         problem = f"the backup is stored, but lacks the settings and certificates of the host: {reason}"
-        problems.append(Remark(problem, ["correct that, and take another"]))
-    return Result(headlines=problems, status=ExitStatus.WAITING) if problems else Result()
+        return Result(headlines=[Remark(problem, ["correct that, and take another"])], status=ExitStatus.WAITING)
+    return Result()

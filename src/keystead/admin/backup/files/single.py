@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import asdict, replace
 
 from keystead.admin.backup.common import advice, regions, ways, writer
-from keystead.admin.backup.common.omissions import describe_missing_data
+from keystead.admin.backup.common.omissions import describe_missing_settings
 from keystead.admin.backup.common.proof import prove_backup
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.files import retention
@@ -87,7 +87,7 @@ def write_extra_copy(
         builder.add(Result(report=asdict(first) | {"further_regions": reports}))
         if further and not included:
             builder.add(_describe_missing_regions(data, further, keys_file))
-        builder.add(describe_missing_data(data))
+        builder.add(describe_missing_settings(data))
         builder.add_remarks(_find_limits(data, destination.directory))
     return builder.result
 

@@ -310,6 +310,8 @@ def take_backup_now(data: Path, dialog: Dialog, *, accepts_rollback: bool = Fals
     with ResultBuilder(dialog) as builder:
         _back_up_regions([data, *regions.list_regions_with_backups(data)], order, None, builder)
         builder.add(describe_omissions(data))
+        if any(find_regions_without_backups(data)):
+            builder.add(Result(status=ExitStatus.WAITING))
     return builder.result
 
 

@@ -116,7 +116,7 @@ def test_a_copy_lacks_a_missing_region_until_that_is_given_up(site, host, west, 
         west.data.mkdir()
     Path("copies").mkdir()
     assert Path(copy(host, "copies", status=ExitStatus.WAITING)["file"]).exists()
-    (marker,) = re.findall(r"give up the region's keys, run: rm (.*)", site.messages)
+    (marker,) = re.findall(r"give up its keys, .* run: rm (.*)", site.messages)
     (gap,) = site.restore("--from", "copies", "--data", "restored", status=ExitStatus.REFUSED)["gaps"]
     assert "the region us-west-2" in gap
     site.restore("--from", "copies", "--data", "restored", "--accept-gap")

@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.admin.backup.common.omissions import describe_missing_data
+from keystead.admin.backup.common.omissions import describe_missing_settings
 from keystead.admin.provision.existing_host import read_configurations
 from keystead.admin.provision.setup.inherit import apply_settings
 from keystead.backup.settings.reading import read_settings
@@ -139,9 +139,9 @@ def test_a_backup_without_settings_asks_for_the_name_that_clients_use(original, 
 
 
 def test_a_damaged_configuration_does_not_stop_the_backup(original, new, capsys):
-    assert describe_missing_data(original / STATE).status is ExitStatus.DONE
+    assert describe_missing_settings(original / STATE).status is ExitStatus.DONE
     (original / "etc/keystead/events.toml").write_text("damaged")
-    assert describe_missing_data(original / STATE).status is ExitStatus.WAITING
+    assert describe_missing_settings(original / STATE).status is ExitStatus.WAITING
     restore_host(original, new)
     assert "this backup lacks the settings" in capsys.readouterr().err
 
