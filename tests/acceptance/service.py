@@ -56,12 +56,15 @@ def only_sqlite(reason: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(ON_POSTGRESQL, reason=f"only on SQLite: {reason}")
 
 
+# A child of multiprocessing clears atexit. Were that the last reference, the child would remove its parent's server.
+_process_resources = ExitStack()
+
+
 @cache
 def get_postgresql_server() -> PostgresqlServer:
     """Return this process's PostgreSQL server, which is started on first use and ends with the process."""
-    stack = ExitStack()
-    atexit.register(stack.close)
-    server = stack.enter_context(running_server())
+    atexit.register(_process_resources.close)
+    server = _process_resources.enter_context(running_server())
     server.stop("fast")
     server.start()  # with fsync, without which the status check fails
     return server

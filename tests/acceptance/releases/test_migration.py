@@ -42,7 +42,13 @@ from tests.acceptance.released import (
     run_service,
     run_successfully,
 )
-from tests.acceptance.service import UNLIMITED_QUOTAS, modify_repository, only_sqlite, run_keystead_command
+from tests.acceptance.service import (
+    UNLIMITED_QUOTAS,
+    get_postgresql_server,
+    modify_repository,
+    only_sqlite,
+    run_keystead_command,
+)
 from tests.backup_files import write_copy
 from tests.forking.programs import REAL_KEYSTEAD_COMMAND
 from tests.hosts import pages
@@ -113,6 +119,15 @@ def migrate_until_killed(data: Path, steps: int) -> None:
     set_failpoint_hook(step)
     sys.addaudithook(lambda event, values: step() if event in FILE_EVENTS and str(data) in str(values[0]) else None)
     migrate(data)
+
+
+@pytest.mark.filterwarnings("ignore:.*use of fork")
+def test_a_forked_process_leaves_the_database_server_of_the_other_tests_running():
+    server = get_postgresql_server()
+    process = multiprocessing.get_context("fork").Process()
+    process.start()
+    process.join()
+    assert server.query("SELECT 1") == "1"
 
 
 @pytest.mark.filterwarnings("ignore:.*use of fork")
