@@ -20,6 +20,7 @@ import pytest
 from keystead.backup.full import create
 from keystead.backup.state.continuous_files import read_policy
 from keystead.bootstrap.migration import delete_kept_files_when_obsolete, migrate_region
+from keystead.bootstrap.runtime import service_config
 from keystead.bootstrap.runtime.served_region import require_readable_key_repository
 from keystead.bootstrap.runtime.service_config import load_pinned_domains
 from keystead.core.domain_key_rotation.rotation import RotationStage
@@ -223,7 +224,8 @@ def test_postgresql_is_migrated_once_the_coordinator_of_another_host_has_stopped
             assert (read_level(host), (host / "domain/format-level").read_text()) == (11, "11")
 
 
-def test_services_do_not_start_before_the_migration(tmp_path):
+def test_services_do_not_start_before_the_migration(tmp_path, monkeypatch):
+    monkeypatch.setattr(service_config, "MIGRATION_WAIT_SECONDS", 0)
     data = unpack(10, tmp_path).data
     installation = create.require_installation(data)
     regions = [RegionConfiguration(installation.region, str(data / "domain"), installation.domain, [])]
@@ -238,6 +240,20 @@ def test_services_do_not_start_before_the_migration(tmp_path):
     migrate(data)
     for start in starts:
         start()
+
+
+def test_a_service_that_starts_with_the_coordinator_waits_for_the_migration(tmp_path, monkeypatch):
+    data = unpack(10, tmp_path).data
+    installation = create.require_installation(data)
+
+    def read_level_and_then_migrate(_disk):
+        level = read_level(data)
+        migrate(data)
+        return level
+
+    monkeypatch.setattr(service_config, "read_data_format_level", read_level_and_then_migrate)
+    regions = [RegionConfiguration(installation.region, str(data / "domain"), installation.domain, [])]
+    assert list(load_pinned_domains(regions)) == [installation.region]
 
 
 @pytest.mark.parametrize("release", [1, 10])

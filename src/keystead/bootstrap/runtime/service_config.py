@@ -22,6 +22,7 @@ from keystead.host.config import other_hosts, schema
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.small_files import read_key_file
 from keystead.host.system import HostDisk
+from keystead.host.waiting import poll
 from keystead.identifiers import Region, is_region
 from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE, DomainDirectory, read_data_format_level
 from keystead.primitives import presence
@@ -31,6 +32,8 @@ from keystead.transport.modules.session_keeper import OperatorIdentity
 CONFIGURATION_POLL_INTERVAL_SECONDS: Final = 1.0
 IDENTITY_STORE_POLL_INTERVAL_SECONDS: Final = 0.5
 """Short enough that a removed principal is rejected within one second."""
+MIGRATION_WAIT_SECONDS: Final = 30.0
+"""How long a service waits for the coordinator, with which it starts, before it exits and logs the reason."""
 
 
 def load_operator_identity(key_file: str) -> OperatorIdentity:
@@ -61,21 +64,23 @@ def load_pinned_domains(regions: Sequence[schema.RegionConfiguration]) -> dict[R
             "list each region once, with a name such as us-east-1",
         )
     for region in regions:
-        _require_migrated(Path(region.domain_directory))
+        _wait_for_migration(Path(region.domain_directory))
     return found
 
 
-def _require_migrated(domain: Path) -> None:
-    """Raise OperatorError until the coordinator has migrated older data. Without one, the file may be outdated."""
-    has_level = presence.exists(domain / DATA_FORMAT_LEVEL_FILE) and presence.exists(
-        domain.with_name(COORDINATOR_SERVICE)
+def _wait_for_migration(domain: Path) -> None:
+    """Return once the coordinator has migrated older data; raises OperatorError."""
+    has_coordinator = presence.exists(domain.with_name(COORDINATOR_SERVICE))  # without one, the file may be outdated
+    if not (has_coordinator and presence.exists(domain / DATA_FORMAT_LEVEL_FILE)):
+        return
+    for _ in poll(MIGRATION_WAIT_SECONDS):
+        if read_data_format_level(HostDisk(domain)) >= MIN_WRITTEN_FORMAT_LEVEL:
+            return
+    raise OperatorError(
+        "the coordinator has not migrated the data of an older version yet",
+        "start the coordinator of this version, and read its log",
+        is_transient=True,
     )
-    if has_level and read_data_format_level(HostDisk(domain)) < MIN_WRITTEN_FORMAT_LEVEL:
-        raise OperatorError(
-            "the coordinator has not migrated the data of an older version yet",
-            "start the coordinator of this version, and read its log",
-            is_transient=True,
-        )
 
 
 def parse_tcp_address(text: str) -> tuple[str, int]:
