@@ -12,7 +12,7 @@ from keystead.host.service_names import read_module_list
 from tests.forking.programs import Forking, use_forking
 from tests.operators.advice import Operator
 from tests.operators.features import Feature, Features
-from tests.operators.recovery_steps import add_recovery_member
+from tests.operators.recovery_steps import add_recovery_member, lose_module
 from tests.operators.site import REGIONS, Site
 from tests.operators.steps import AUTOMATIC_BACKUPS, History
 
@@ -78,7 +78,9 @@ def set_up_features(history: History) -> None:
     history.safe.copy_object_store(operator.host)
     operator.enter(AUTOMATIC_BACKUPS)
     if Feature.MEMORY in features:
-        history.replace_modules()
+        # Without a recovery member, the last module with a root secret in a file can be lost, but not removed.
+        for _ in read_module_list(history.host.data):
+            lose_module(history)
         _check_without_recovery_member(history)
     if Feature.RECOVERY_MEMBER in features:
         add_recovery_member(history)
