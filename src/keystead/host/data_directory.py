@@ -134,7 +134,7 @@ class MissingRegion(msgspec.Struct, frozen=True):
 
     @property
     def problem(self) -> str:
-        """What is wrong, for the operator."""
+        """The message that names the region and its directory."""
         return f"the data of the region {self.region} is missing from {self.data / REGIONS_DIRECTORY / self.region}"
 
     @property

@@ -187,7 +187,7 @@ def _name_missing_regions(
         keys = [key_id for rows in known.get(domain, HostKnowledge()).inventories[:1] for key_id in rows.key_ids]
         lacking += [names[domain], *(f"key {key_id}" for key_id in keys)]
     # If a region was missing when the backup was taken, only its marker tells of it.
-    described = {region for regions in lists for region in regions} | {one.region for one in report.regions}
+    described = {region for regions in lists for region in regions} | {entry.region for entry in report.regions}
     marked = [missing.region for missing in DataDirectory(first.scratch.directory).list_missing_regions()]
     lacking += [f"the region {region}" for region in marked if region not in described]
     if is_partial:

@@ -52,7 +52,7 @@ def advise_start(data: Path, recovery_key: Path = Path("FILE")) -> Result:
         remarks.append(Remark(f"this is a production host's backup; {step}"))
     if not is_staged:  # a production host has only one region
         missing_regions = DataDirectory(find_main_data_directory(data)).list_missing_regions()
-        remarks += [Remark(f"before the start: {one.problem}", [one.next_step]) for one in missing_regions]
+        remarks += [Remark(f"before the start: {region.problem}", [region.next_step]) for region in missing_regions]
     if not is_staged and (waiting := ", and ".join(copy_mark.list_waiting_work(data))):  # init asks
         command = format_command("take-over", data=find_main_data_directory(data))
         remarks.append(Remark(f"this waits in a copy: {waiting}", [f"unless this is a rehearsal, also run: {command}"]))
