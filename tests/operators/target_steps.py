@@ -24,7 +24,7 @@ def lose_answers(history: History) -> None:
     with history.site.break_target(LOST_ANSWERS):
         assert history.host.enter("keystead backup now", check=False).returncode
     history.back_up()
-    listed = history.host.enter("keystead backup list")
+    listed = history.host.enter("keystead backup list", check=False)  # fails if an earlier step has lost backups
     for file in (history.operator.target / history.host.read_stream_id()).glob("*.age"):
         assert file.name in listed.stdout + listed.stderr
     _drill_once_the_check_passes(history)
