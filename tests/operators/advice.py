@@ -9,6 +9,7 @@ from math import inf
 from pathlib import Path
 
 from keystead.backup.full.recovery_keys import compute_fingerprint, read_recovery_key
+from keystead.host.exit_status import ExitStatus
 from keystead.key_requests.records_cache import CACHE_TTL_SECONDS
 from tests.acceptance.probes import wait_until
 from tests.operators.disaster import BACKUP_ALONE, WITH_HSM, list_ways_back, start_restored_host
@@ -17,7 +18,7 @@ from tests.operators.host import Host
 from tests.operators.opening import WITHOUT_ALIAS, describe_lost_objects, find_lost_ciphertexts
 from tests.operators.owner import Owner
 from tests.operators.safe import PASSPHRASE_FILE, Safe
-from tests.operators.site import Site
+from tests.operators.site import REGIONS, Site
 
 READABLE, REVOKED = "served", "DisabledException"
 _COMMAND_PATTERN = re.compile(
@@ -28,6 +29,8 @@ _OPTIONAL_PATTERN = re.compile("keystead backup (drill|list)")
 """The promises must also hold for an operator who ignores these notes."""
 _DRILL_IS_DUE = "no drill has opened the backups"
 """The operator drills only when nothing else is left to do, and if the check must pass."""
+_REGIONS_NEED_HSM_PATTERN = re.compile(rf"opened no key in (?!{REGIONS[0]}).*\n *to open them, repeat it with --device")
+"""Only the first region has the recovery member."""
 _MAX_ADVISED_COMMANDS = 12
 _SHIPPING_SECONDS = 6.0
 """After this long without an upload, ``status`` may have advice about the reason."""
@@ -108,8 +111,7 @@ class Operator:
             output = self._move_to_restored_host(command)
         else:
             asks = bool(_QUESTION_PATTERN.search(command))
-            result = self.host.run(self.host.sign(command) + " --yes" * asks)
-            output = result.stdout + result.stderr
+            output = self._run(self.host.sign(command) + " --yes" * asks)
         if "restart the security modules" in output:
             self.host.stop()
             self.host.start()
@@ -122,6 +124,15 @@ class Operator:
                 self.follow(following)
         while self._undone_revocations:
             self.revoke(self._undone_revocations.pop())
+
+    def _run(self, command: str) -> str:
+        """Return the output of a command that must succeed. Only a drill may leave further regions to their HSM."""
+        result = self.host.run(command, check=False)
+        is_left_to_hsm = result.returncode == ExitStatus.WAITING and _REGIONS_NEED_HSM_PATTERN.search(result.stderr)
+        assert result.returncode == 0 or (is_left_to_hsm and "--medium" in command), (
+            f"{command} failed: {result.stderr}"
+        )
+        return result.stdout + result.stderr
 
     def revoke(self, blob: bytes) -> None:
         self.host.kms.disable_key(KeyId=self.keys[blob])
@@ -239,7 +250,7 @@ class Operator:
         }
         key = next((file for name, file in files.items() if name in due[0]["what"]), self.recovery_key)
         command = due[0]["next_step"].replace("--recovery-key FILE", f"--recovery-key {key}")
-        self.host.run(self._fill_in_secrets(command))
+        self._run(self._fill_in_secrets(command))
 
     def _fill_in_secrets(self, command: str) -> str:
         medium = f"--medium {self.safe.recovery_member} --passphrase-file {PASSPHRASE_FILE}"
