@@ -95,9 +95,12 @@ class Host:
         try:
             self.service = self._launch(Service, new_regions)
         except AssertionError as refusal:
-            if "authenticates nobody" not in str(refusal):  # after a revert past principal replace-keys
+            if "authenticates nobody" in str(refusal):  # after a revert past principal replace-keys
+                self.enter("keystead repository accept-loss --yes")
+            elif "the original's database" in str(refusal) and self.may_take_over:  # after a revert of a restored host
+                self.enter("keystead take-over --yes")
+            else:
                 raise
-            self.enter("keystead repository accept-loss --yes")
             self.service = self._launch(Service, new_regions)
         self.kms = self.service.create_client()
         self._impatient_kms = self.service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
