@@ -54,6 +54,7 @@ ONE_UNIT_PER_TEST = (
     "cluster/test_emergencies.py",
 )
 LONG_STORIES = (
+    "acceptance/clients/test_tagging_clients.py",
     "acceptance/domain/test_old_domains.py",
     "containers/",
     "cluster/test_emergencies.py",
@@ -63,6 +64,7 @@ LONG_STORIES = (
     "hosts/test_whole_life.py",
     "hosts/test_upgrades.py",
     "acceptance/faults/test_year.py",
+    "operators/test_generated_histories.py",
 )
 """These tests share a slow setup, or each step needs all earlier ones. They get twice the time instead of a split."""
 EMULATED_MACHINES = ("hosts/test_arm.py", "hosts/test_debian_kernel.py")
