@@ -10,6 +10,7 @@ import os
 import sys
 from contextlib import suppress
 from pathlib import Path
+from types import TracebackType
 from typing import Final
 
 from keystead.bootstrap import ServiceName
@@ -22,6 +23,7 @@ _SYSTEM_AUTHORITY_FILES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pk
 
 def main() -> int:
     """Run the command line and return its exit status."""
+    sys.excepthook = _print_unless_interrupted
     atexit.register(gc.freeze)  # the process ends anyway, so its last collections need not scan anything
     if sys.platform == "linux":
         _trust_system_authorities()
@@ -29,6 +31,12 @@ def main() -> int:
     from keystead.cli.platforms import run_client_cli  # noqa: PLC0415
 
     return run_client_cli(sys.argv[1:])
+
+
+def _print_unless_interrupted(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
+    """Ctrl-C is no fault, even before a command or a service is ready to handle it."""
+    if not isinstance(error, KeyboardInterrupt):
+        sys.__excepthook__(kind, error, traceback)
 
 
 def _trust_system_authorities() -> None:

@@ -18,7 +18,7 @@ from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_SUPPORTED
 from keystead.core.protocols.module_session import messages
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryBusy, RepositoryError
 from keystead.host.data_directory import DOMAIN_DIRECTORY, INSTALLATION_FILE, MIGRATION_COPY_DIRECTORY, SQLITE_FILE
-from keystead.host.os_errors import advise_on_os_error
+from keystead.host.os_errors import convert_os_error
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.syncing import sync_with_parent
 from keystead.host.system import HostClock, HostDisk
@@ -65,9 +65,8 @@ async def migrate_region(domain: Path, own: Path, repository: str, coordinator: 
         ) from None
     except OSError as error:
         shutil.rmtree(own / _INCOMPLETE_DIRECTORY, ignore_errors=True)  # frees space on a full disk
-        raise OperatorError(
-            f"cannot migrate the data in {data.absolute()}: {error.strerror or error}", advise_on_os_error(error)
-        ) from None
+        cause = convert_os_error(error)
+        raise OperatorError(f"cannot migrate the data in {data.absolute()}: {cause.problem}", cause.next_step) from None
     return is_old
 
 

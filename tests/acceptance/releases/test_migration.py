@@ -168,6 +168,13 @@ def test_a_full_disk_leaves_the_data_to_the_older_version(tmp_path, monkeypatch)
     assert (read_level(data), list(data.glob(f"{KEPT}*"))) == (10, [])
 
 
+def test_a_failed_migration_names_the_file_that_is_in_its_way(tmp_path):
+    data = unpack(10, tmp_path).data
+    (data / KEPT).with_suffix(".new").touch()
+    with pytest.raises(OperatorError, match=rf"cannot migrate .*{KEPT}\.new: Not a directory"):
+        migrate(data)
+
+
 def test_the_older_version_runs_again_on_the_kept_files(tmp_path):
     """The new version has served requests meanwhile. Its changes are lost, which the continuous backup shows."""
     released = unpack(4, tmp_path)
@@ -254,6 +261,17 @@ def test_a_service_that_starts_with_the_coordinator_waits_for_the_migration(tmp_
     monkeypatch.setattr(service_config, "read_data_format_level", read_level_and_then_migrate)
     regions = [RegionConfiguration(installation.region, str(data / "domain"), installation.domain, [])]
     assert list(load_pinned_domains(regions)) == [installation.region]
+
+
+def test_a_service_says_that_it_waits_for_the_migration_and_ends_quietly_on_ctrl_c(tmp_path):
+    data = unpack(10, tmp_path).data
+    program = ["env", "--default-signal=INT", sys.executable, "-m", "keystead"]  # background jobs ignore the signal
+    command = [*program, "serve", "authentication", "--config", "run/authentication.toml"]
+    with subprocess.Popen(command, cwd=data, stderr=subprocess.PIPE, text=True) as service:
+        first_line = service.stderr.readline()
+        service.send_signal(signal.SIGINT)
+        assert "waiting for the coordinator to migrate" in first_line
+        assert (service.stderr.read(), service.wait()) == ("", -signal.SIGINT)
 
 
 @pytest.mark.parametrize("release", [1, 10])

@@ -22,6 +22,7 @@ from keystead.host.config import other_hosts, schema
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.small_files import read_key_file
 from keystead.host.system import HostDisk
+from keystead.host.terminal import try_print_message
 from keystead.host.waiting import poll
 from keystead.identifiers import Region, is_region
 from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE, DomainDirectory, read_data_format_level
@@ -73,9 +74,11 @@ def _wait_for_migration(domain: Path) -> None:
     has_coordinator = presence.exists(domain.with_name(COORDINATOR_SERVICE))  # without one, the file may be outdated
     if not (has_coordinator and presence.exists(domain / DATA_FORMAT_LEVEL_FILE)):
         return
-    for _ in poll(MIGRATION_WAIT_SECONDS):
+    for waited in poll(MIGRATION_WAIT_SECONDS):
         if read_data_format_level(HostDisk(domain)) >= MIN_WRITTEN_FORMAT_LEVEL:
             return
+        if not waited:
+            try_print_message("waiting for the coordinator to migrate the data of an older version")
     raise OperatorError(
         "the coordinator has not migrated the data of an older version yet",
         "start the coordinator of this version, and read its log",
