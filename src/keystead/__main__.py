@@ -34,7 +34,7 @@ def main() -> int:
 
 
 def _print_unless_interrupted(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
-    """Ctrl-C is no fault, even before a command or a service is ready to handle it."""
+    """Print the traceback of an uncaught exception, except for Ctrl-C before a command or service handles it."""
     if not isinstance(error, KeyboardInterrupt):
         sys.__excepthook__(kind, error, traceback)
 
