@@ -10,7 +10,7 @@ import pytest
 from keystead.backup.shipping.service import SHIP_INTERVAL_SECONDS
 from tests.acceptance.service import ON_POSTGRESQL
 from tests.effort import choose_repetitions, use_random_seed
-from tests.operators import copy_steps, target_steps
+from tests.operators import copy_steps, owner_steps, recovery_steps, target_steps
 from tests.operators.features import Feature
 from tests.operators.playing import create_operator, keep_promises, play_steps, play_with_features
 from tests.operators.steps import AUTOMATIC_BACKUPS, EARLIER_BACKUPS, History, choose_steps
@@ -61,6 +61,13 @@ def test_a_drill_passes_whenever_the_check_does(tmp_path, step):
 def test_extra_copies_do_not_hide_a_revert(tmp_path):
     with create_operator(tmp_path, frozenset({Feature.AUTOMATIC_BACKUPS})) as operator, keep_promises(operator):
         play_with_features(History(operator, Random(0)), [copy_steps.copy_reverted_host, target_steps.move_store])
+
+
+@pytest.mark.soak
+def test_a_restore_takes_the_moved_host_after_a_change_of_its_key_store(tmp_path):
+    steps = [recovery_steps.move_data_directory, owner_steps.reconnect_key_store]
+    with create_operator(tmp_path, frozenset({Feature.KEY_STORE})) as operator, keep_promises(operator):
+        play_with_features(History(operator, Random(0)), steps)
 
 
 @pytest.mark.soak

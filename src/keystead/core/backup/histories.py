@@ -1,9 +1,10 @@
 """Compares the states that the hosts of one domain have reached (``spec/encrypted-backups.md``, section 5)."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.core.backup.inventory import Omissions, RestoredKeys
 from keystead.core.domain import lineage
@@ -34,8 +35,11 @@ UNREAD_SETTINGS: Final = HostSettings(unread=("users, custom key stores or the d
 class HostHistory(msgspec.Struct, frozen=True):
     """The state that a restore from one host's backups arrives at."""
 
+    stream_id: str
     keys: RestoredKeys
     settings: HostSettings
+    ended_predecessors: Collection[str] = ()
+    """The streams whose place the host has taken, and that have not gone on since."""
     has_outlived_restore: bool = False
     """Whether the host went on after another one was restored or copied from it."""
 
@@ -120,7 +124,15 @@ def _find_changed_users(result: HostSettings, other: HostSettings) -> set[str]:
 
 def list_differences(result: HostHistory, other: HostHistory) -> list[str]:
     """Name what ``other`` has and the result lacks."""
-    return [*_compare_keys(result, other).describe(), *list_missing_settings(result.settings, other.settings)]
+    settings = other.settings
+    if not settings.key_stores_generation and _continues(result, other):
+        # Key stores that no hosts share have no generation, so only the order of the hosts tells which are newer.
+        settings = replace(settings, key_stores_digest=b"")
+    return [*_compare_keys(result, other).describe(), *list_missing_settings(result.settings, settings)]
+
+
+def _continues(result: HostHistory, other: HostHistory) -> bool:
+    return other.stream_id in result.ended_predecessors and result.keys.follows(other.keys.database)
 
 
 def _compare_keys(result: HostHistory, other: HostHistory) -> Omissions:

@@ -133,9 +133,12 @@ class RegionRestore:
         recorded = [other.newest.predecessors.get(stream.id, stream.last_number) for other in self._streams]
         # A host that has adopted its database stays in the epoch of its predecessor, and so continues those files.
         is_restored_host = stream.directory is None and stream.id in stream.newest.predecessors
+        predecessors = stream.newest.predecessors
         return HostHistory(
+            stream.id,
             RestoredKeys(candidate.inventories[0], self._known),
             contents.read_settings(candidate.scratch.directory),
+            ended_predecessors={one.id for one in self._streams if one.last_number <= predecessors.get(one.id, -1)},
             has_outlived_restore=min(recorded) < stream.last_number and not is_restored_host,
         )
 
