@@ -181,8 +181,7 @@ def test_a_released_continuous_backup_is_restored(released: ReleasedInstallation
         assert list(find_differences(released.then["changes"], report["changes"])) == []
     else:
         released.then |= released.then["in_between"]
-        revoked = {"error": "UnrecognizedClientException"}  # by a later segment, which the restore knows
-        released.then["calls"] = [call | revoked if call["by"] == "ben" else call for call in released.then["calls"]]
+        expect_revoked_access_keys(released, "ben")  # by a later segment, which the restore knows
         run_successfully(*restore, "--until", released.then["time"])
     with run_service(released, data) as service:
         retry_until_success(lambda: assert_rotation_is_installed(released, service))
@@ -480,6 +479,14 @@ def assert_rotation_is_installed(released: ReleasedInstallation, service: Servic
     assert status.in_flight is None
     assert {module.version for module in status.modules} == {status.version}
     assert_responses_are_unchanged(released, service, released.then["calls"])
+
+
+def expect_revoked_access_keys(released: ReleasedInstallation, user: str) -> None:
+    revoked = {"error": "UnrecognizedClientException"}
+    released.then["calls"] = [call | revoked if call["by"] == user else call for call in released.then["calls"]]
+    (listing,) = [entry["told"] for entry in released.then["commands"] if entry["what"] == "principal list --json"]
+    (principal,) = [entry for entry in listing if entry["arn"].endswith(f":user/{user}")]
+    principal["access_keys"] = []
 
 
 def expect_only_keys_and_identities(released: ReleasedInstallation) -> None:
