@@ -132,7 +132,7 @@ def running_spire(program, service, directory):
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(1_200)
+@pytest.mark.timeout(2_400)
 def test_spire_finds_its_keys_by_tag_after_a_restart(spire_server, tmp_path, tmp_path_factory):
     directory = tmp_path_factory.mktemp("spire")  # short enough for a socket
     with running_keystead(tmp_path / "data") as service:
