@@ -158,7 +158,7 @@ class Bucket:
     def _describe(self, request: Members) -> Version:
         """Return a version without content, as a request to make one describes it."""
         if not self.has_object_lock and any(name.startswith("ObjectLock") for name in request):
-            raise S3Error("InvalidRequest", *(("NoSuchKey", "PreconditionFailed") if is_conditional(request) else ()))
+            raise self._reject_as_invalid(request)
         defaults = {"ContentType": "binary/octet-stream", "Metadata": {}}
         return Version(
             headers=defaults | {name: request[name] for name in HEADERS if name in request},
@@ -169,6 +169,14 @@ class Bucket:
             locked_until=request.get("ObjectLockRetainUntilDate", TOMORROW if self.has_default_retention else None),
             is_held=request.get("ObjectLockLegalHoldStatus") == "ON",
         )
+
+    def _reject_as_invalid(self, request: Members) -> S3Error:
+        """If a condition fails too, either error is right, because S3 documents no order."""
+        try:
+            self._check_conditions(request)
+        except S3Error as error:
+            return S3Error("InvalidRequest", *error.codes)
+        return S3Error("InvalidRequest")
 
     def _check_conditions(self, request: Members) -> None:
         current = next((v for v in self.get_versions(request["Key"])[:1] if not v.is_delete_marker), None)
@@ -195,7 +203,7 @@ class Bucket:
         is_locked = any(name.startswith("ObjectLock") for name in request)
         is_unchanged = not changes and not is_locked and copy.kms_key == source.kms_key
         if request["CopySource"] == {"Key": request["Key"]} and is_unchanged:
-            raise S3Error("InvalidRequest")
+            raise self._reject_as_invalid(request)
         if "MetadataDirective" not in request:
             copy = replace(copy, headers=source.headers)
         if "TaggingDirective" not in request:
