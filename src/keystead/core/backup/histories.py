@@ -11,6 +11,7 @@ from keystead.core.domain import lineage
 from keystead.core.domain.state import DomainState
 from keystead.core.identities import history
 from keystead.core.identities.store import IdentityStore
+from keystead.core.protocols.key_store_requests import BackingKeyMapping
 
 
 class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -24,6 +25,8 @@ class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
     identity_store: IdentityStore | None = None
     key_stores_digest: bytes = b""
     key_stores_generation: int = 0
+    """Stays 0 until hosts share the key stores."""
+    backing_keys: frozenset[BackingKeyMapping] = frozenset()
     unread: Sequence[str] = ()
     """The parts that exist, but do not open."""
 
@@ -125,14 +128,20 @@ def _find_changed_users(result: HostSettings, other: HostSettings) -> set[str]:
 def list_differences(result: HostHistory, other: HostHistory) -> list[str]:
     """Name what ``other`` has and the result lacks."""
     settings = other.settings
-    if not settings.key_stores_generation and _continues(result, other):
-        # Key stores that no hosts share have no generation, so only the order of the hosts tells which are newer.
+    if not settings.key_stores_generation and _continues_key_stores(result, other):
         settings = replace(settings, key_stores_digest=b"")
     return [*_compare_keys(result, other).describe(), *list_missing_settings(result.settings, settings)]
 
 
-def _continues(result: HostHistory, other: HostHistory) -> bool:
-    return other.stream_id in result.ended_predecessors and result.keys.follows(other.keys.database)
+def _continues_key_stores(result: HostHistory, other: HostHistory) -> bool:
+    """Whether the result's host came after the other one, and has every backing key that its own keys need."""
+    missing = other.settings.backing_keys - result.settings.backing_keys
+    return (
+        other.stream_id in result.ended_predecessors
+        and result.keys.follows(other.keys.database)
+        and bool(result.settings.key_stores_digest)
+        and not any(result.keys.is_alive(binding.resource.rpartition("/")[2]) for binding in missing)
+    )
 
 
 def _compare_keys(result: HostHistory, other: HostHistory) -> Omissions:

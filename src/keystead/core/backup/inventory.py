@@ -259,7 +259,7 @@ class RestoredKeys:
             for inventory in history
             if inventory.tokens and not self._is_accounted_for(inventory)
             for token in inventory.tokens
-            if token[:2] in own and self._is_alive(token.key_id) and self._is_same_material.get(token) is None
+            if token[:2] in own and self.is_alive(token.key_id) and self._is_same_material.get(token) is None
         ]
         if not doubts:
             return
@@ -297,12 +297,13 @@ class RestoredKeys:
             changed = {key_id for key_id, _ in self._list_foreign_records(inventory) if key_id in self.key_ids}
             found.changed_keys.update(changed, rolled_back.intersection(inventory.key_ids))
             for token in inventory.tokens:
-                if self._is_alive(token.key_id):
+                if self.is_alive(token.key_id):
                     is_new = inventory.previous is not None and token.key_id in changed
                     self._add_if_missing(token, found, is_new=is_new)
         return found
 
-    def _is_alive(self, key_id: str) -> bool:
+    def is_alive(self, key_id: str) -> bool:
+        """Whether the result has this key, and is not known to have destroyed it."""
         return key_id in self.key_ids and (key_id, WHOLE_KEY) not in self._destroyed
 
     def _list_foreign_records(self, inventory: Inventory) -> set[Record]:

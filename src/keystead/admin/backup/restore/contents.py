@@ -21,6 +21,8 @@ from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT, Segment
 from keystead.core.current_records import to_fingerprint
 from keystead.core.domain.domain_token import decode_body
 from keystead.core.identities.entry_fields import index_entries
+from keystead.core.key_stores.store import iter_backing_keys_in_use
+from keystead.core.protocols.key_store_requests import BackingKeyMapping
 from keystead.errors import OperatorError, Refusal, RepositoryUnavailable
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostClock, HostDisk
@@ -31,6 +33,8 @@ from keystead.persistence.domain.domain_directory import DomainTokenFiles, parse
 from keystead.persistence.engines import sqlite
 from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.digest import sha256
+from keystead.primitives.randomness import SystemRandomness
+from keystead.services.key_stores.registry import KeyStoreRegistry
 
 COMPARISON_ADVICE: Final = "check the directory after --against and its permissions. If it is damaged, omit that option"
 _SELECT_ENTRIES: Final = """
@@ -147,7 +151,14 @@ def read_settings(data: Path) -> HostSettings:
             generation = registry.parse_generation_number(registry.ciphertext)
             digest = sha256(registry.read() or b"")
             settings = replace(settings, key_stores_digest=digest, key_stores_generation=generation)
+            settings = replace(settings, backing_keys=_read_backing_keys(data))
     return replace(settings, unread=unread)
+
+
+def _read_backing_keys(data: Path) -> frozenset[BackingKeyMapping]:
+    disk = HostDisk(data / OWNERS_OF_ENCRYPTED_FILES[shared_store.KEY_STORE_REGISTRY_NAME])
+    stores = KeyStoreRegistry(disk, SystemRandomness()).stores.values()
+    return frozenset(binding for store in stores for binding in iter_backing_keys_in_use(store))
 
 
 @contextmanager
