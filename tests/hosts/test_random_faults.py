@@ -93,6 +93,13 @@ def test_an_etcd_leader_that_accepts_no_connections_is_replaced(release: int) ->
     require_survival(release, 0, rounds)
 
 
+def test_a_standby_that_cannot_reach_the_etcd_leader_replaces_a_frozen_primary() -> None:
+    faults = [Fault(Kind.FREEZE, ("primary",), "postgresql"), Fault(Kind.PARTIAL_PARTITION, ("primary", "synchronous"))]
+    steps: list[Step] = [EtcdLeaderStep("primary"), WaitStep(10), InjectStep(faults[0]), WaitStep(10)]
+    steps += [InjectStep(faults[1]), WaitStep(34), RequireServiceStep(find_required_endpoints(faults))]
+    require_survival(min(debian.CODENAMES), 0, [[*steps, *map(HealStep, faults)]])
+
+
 def plan_rounds_with_a_returning_voter() -> list[list[Step]]:
     """Return rounds in which a host must restart and vote before the remaining fault ends."""
     closed = Fault(Kind.ONE_WAY_CONNECTIONS, ("primary",), "inbound")

@@ -1,10 +1,12 @@
-"""Gives etcd another leader in the two cases where etcd would not (``spec/own-database.md``, section 3).
+"""Gives etcd another leader in the three cases where etcd would not (``spec/own-database.md``, section 3).
 
 - A member's machine was reverted to a snapshot. The leader remembers how much of the log each member has confirmed, and
   the member crashes at every heartbeat that refers to entries it no longer has. A new leader remembers nothing, and
   sends the missing entries.
 - The leader accepts no connections. It keeps its majority over the connections that it opens itself, but the other
   members must connect to it to renew a lease. Without a lease, no other host can run the primary.
+- Only the leader cannot reach the standby that must replace a failed primary. The third host keeps the leader in
+  office, so that standby gets no lease.
 """
 
 import asyncio
@@ -40,6 +42,8 @@ class EtcdRepairer:
         self._helped: set[str] = set()
         """The stuck hosts for which this agent has tried already. A host can be stuck for other reasons too."""
         self._polls_without_renewal = 0
+        self._polls_without_primary = 0
+        """Counts only while this host leads and another one is silent."""
 
     async def run(self, list_hosts: Callable[[], Sequence[DatabaseHostAnnouncement]]) -> None:
         """Poll until cancelled."""
@@ -52,18 +56,27 @@ class EtcdRepairer:
         """Transfer the leadership if this host has it and that helps other hosts; raises PeerUnavailable."""
         stuck = self._track_stuck_hosts()
         working = [host for host in hosts if host.name != self._name and host.name in self._monitor.statuses]
+        silent = [host.name for host in hosts if host.name != self._name and host not in working]
+        if not silent:
+            self._polls_without_primary = 0
         if not working or not await self._etcd.is_leader():
             self._polls_without_renewal = 0
             return
+        snapshot = EtcdSnapshot(await self._etcd.read_all())
+        is_stalled = bool(silent) and snapshot.state.lock_holder is None
+        self._polls_without_primary = self._polls_without_primary + 1 if is_stalled else 0
         # One renewal shows that this leader is reachable. A transfer for the sake of the other hosts would extend their
         # leases, and so delay the failover from a primary that is cut off.
-        is_reachable = await self._is_any_lease_renewed(working)
+        is_reachable = await self._is_any_lease_renewed(snapshot, working)
         self._polls_without_renewal = 0 if is_reachable else self._polls_without_renewal + 1
         if stuck and await self._transfer_leadership(working):
             self._helped |= stuck
             self._log.info("etcd_leadership_transferred", hosts=sorted(stuck))
         elif self._polls_without_renewal >= MAX_POLLS_WITHOUT_RENEWAL and await self._transfer_leadership(working):
             self._log.log_throttled("warning", "etcd_leader_unreachable", hosts=[host.name for host in working])
+        # Only once, because a silent host may simply be off.
+        elif self._polls_without_primary == POLLS_BEFORE_TRANSFER and await self._transfer_leadership(working):
+            self._log.info("etcd_leadership_transferred", hosts=silent)
 
     def _track_stuck_hosts(self) -> set[str]:
         """Count this poll, and return the running hosts that have failed to rejoin for long and were not helped yet."""
@@ -73,8 +86,7 @@ class EtcdRepairer:
         self._helped &= stuck
         return {host for host in stuck - self._helped if self._stuck_polls[host] >= POLLS_BEFORE_TRANSFER}
 
-    async def _is_any_lease_renewed(self, hosts: Sequence[DatabaseHostAnnouncement]) -> bool:
-        snapshot = EtcdSnapshot(await self._etcd.read_all())
+    async def _is_any_lease_renewed(self, snapshot: EtcdSnapshot, hosts: Sequence[DatabaseHostAnnouncement]) -> bool:
         for host in hosts:
             lease = snapshot.get_lease(host.name)
             if lease and await self._etcd.is_lease_renewed(lease, MAX_LEASE_AGE_SECONDS):

@@ -27,8 +27,10 @@ class AgentOfHostA:
         self._repairer = EtcdRepairer("a", self._etcd, self._monitor, Mock())
         self.set_leases(existing="abc", renewed="abc")
 
-    def set_leases(self, existing: str, renewed: str) -> None:
+    def set_leases(self, existing: str, renewed: str, *, has_primary: bool = True) -> None:
         keys = {f"/service/keystead/members/{name}": ord(name) for name in existing}
+        if has_primary:
+            keys["/service/keystead/leader"] = ord("a")
         self._etcd.read_all.return_value = {key: EtcdKeyValue(key.encode(), lease=lease) for key, lease in keys.items()}
         self._etcd.is_lease_renewed.side_effect = lambda lease, _seconds: chr(lease) in renewed
 
@@ -65,6 +67,15 @@ def test_the_leader_hands_over_if_no_other_host_renews_its_lease(existing: str, 
     agent.set_leases(existing, renewed="a")
     assert agent.poll(running, running, MAX_POLLS_WITHOUT_RENEWAL - 1) == []
     assert agent.poll(running, running, 1) == [MEMBERS[successor]]
+
+
+def test_without_a_primary_the_leader_hands_over_once_for_each_time_that_a_host_is_silent() -> None:
+    agent = AgentOfHostA()
+    agent.set_leases("ac", renewed="ac", has_primary=False)
+    assert agent.poll("ac", "ac", POLLS_BEFORE_TRANSFER - 1) == []
+    assert agent.poll("ac", "ac") == [MEMBERS[2]]
+    assert agent.poll("abc", "abc") == [MEMBERS[2]]
+    assert agent.poll("ac", "ac") == [MEMBERS[2], MEMBERS[2]]
 
 
 def test_late_renewals_do_not_add_up() -> None:
