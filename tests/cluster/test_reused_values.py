@@ -96,7 +96,7 @@ def test_an_upgrade_with_the_nightly_job_changes_nothing_and_says_what_to_set(ru
     with pytest.raises(AssertionError, match="no longer has the nightly job") as refusal:
         upgrade(run, CHART, "--reset-then-reuse-values")
     assert len(yaml.safe_load(run("helm", "history", "keystead", "--output=yaml"))) == 1
-    (advice,) = re.findall(r"add --set (\S+TARGET)", str(refusal.value))
+    (advice,) = set(re.findall(r"add --set (\S+TARGET)", str(refusal.value)))  # pytest -v repeats the output
 
     with pytest.raises(AssertionError, match="has no claim absent"):
         upgrade(run, CHART, "--reset-then-reuse-values", "--set", advice.replace("TARGET", "pvc://absent"))
