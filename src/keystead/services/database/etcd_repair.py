@@ -5,8 +5,8 @@
   sends the missing entries.
 - The leader accepts no connections. It keeps its majority over the connections that it opens itself, but the other
   members must connect to it to renew a lease. Without a lease, no other host can run the primary.
-- Only the leader cannot reach the standby that must replace a failed primary. The third host keeps the leader in
-  office, so that standby gets no lease.
+- The leader cannot reach the standby that must replace a failed primary, but the third host can. That host keeps the
+  leader in office, so the standby gets no lease.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ class EtcdRepairer:
         """The stuck hosts for which this agent has tried already. A host can be stuck for other reasons too."""
         self._polls_without_renewal = 0
         self._polls_without_primary = 0
-        """Counts only while this host leads and another one is silent."""
+        """Counts while this host leads etcd, there is no primary, and another host is silent."""
 
     async def run(self, list_hosts: Callable[[], Sequence[DatabaseHostAnnouncement]]) -> None:
         """Poll until cancelled."""
@@ -56,12 +56,10 @@ class EtcdRepairer:
         """Transfer the leadership if this host has it and that helps other hosts; raises PeerUnavailable."""
         stuck = self._track_stuck_hosts()
         working = [host for host in hosts if host.name != self._name and host.name in self._monitor.statuses]
-        silent = [host.name for host in hosts if host.name != self._name and host not in working]
-        if not silent:
-            self._polls_without_primary = 0
         if not working or not await self._etcd.is_leader():
-            self._polls_without_renewal = 0
+            self._polls_without_renewal = self._polls_without_primary = 0
             return
+        silent = [host.name for host in hosts if host.name != self._name and host not in working]
         snapshot = EtcdSnapshot(await self._etcd.read_all())
         is_stalled = bool(silent) and snapshot.state.lock_holder is None
         self._polls_without_primary = self._polls_without_primary + 1 if is_stalled else 0
@@ -74,8 +72,7 @@ class EtcdRepairer:
             self._log.info("etcd_leadership_transferred", hosts=sorted(stuck))
         elif self._polls_without_renewal >= MAX_POLLS_WITHOUT_RENEWAL and await self._transfer_leadership(working):
             self._log.log_throttled("warning", "etcd_leader_unreachable", hosts=[host.name for host in working])
-        # Only once, because a silent host may simply be off.
-        elif self._polls_without_primary == POLLS_BEFORE_TRANSFER and await self._transfer_leadership(working):
+        elif self._polls_without_primary >= POLLS_BEFORE_TRANSFER and await self._transfer_leadership(working):
             self._log.info("etcd_leadership_transferred", hosts=silent)
 
     def _track_stuck_hosts(self) -> set[str]:
@@ -96,7 +93,7 @@ class EtcdRepairer:
     async def _transfer_leadership(self, candidates: Sequence[DatabaseHostAnnouncement]) -> bool:
         """Make one of these hosts the leader, and return whether any of them is a voting member."""
         # Also after a failed attempt, because etcd accepts no writes while it tries.
-        self._polls_without_renewal = 0
+        self._polls_without_renewal = self._polls_without_primary = 0
         for member in await self._etcd.list_members():
             if not member.is_learner and any(member.belongs_to(host) for host in candidates):
                 await self._etcd.transfer_leadership(member)

@@ -69,13 +69,13 @@ def test_the_leader_hands_over_if_no_other_host_renews_its_lease(existing: str, 
     assert agent.poll(running, running, 1) == [MEMBERS[successor]]
 
 
-def test_without_a_primary_the_leader_hands_over_once_for_each_time_that_a_host_is_silent() -> None:
+def test_without_a_primary_the_leader_hands_over_as_long_as_a_host_is_silent() -> None:
     agent = AgentOfHostA()
     agent.set_leases("ac", renewed="ac", has_primary=False)
     assert agent.poll("ac", "ac", POLLS_BEFORE_TRANSFER - 1) == []
-    assert agent.poll("ac", "ac") == [MEMBERS[2]]
-    assert agent.poll("abc", "abc") == [MEMBERS[2]]
-    assert agent.poll("ac", "ac") == [MEMBERS[2], MEMBERS[2]]
+    assert agent.poll("ac", "ac", POLLS_BEFORE_TRANSFER) == [MEMBERS[2]]
+    assert agent.poll("ac", "ac", 1) == [MEMBERS[2], MEMBERS[2]]
+    assert agent.poll("abc", "abc") == [MEMBERS[2], MEMBERS[2]]
 
 
 def test_late_renewals_do_not_add_up() -> None:
