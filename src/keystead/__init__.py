@@ -1,3 +1,3 @@
 """Keystead: a self-hosted key management service that implements the AWS KMS protocol."""
 
-__version__ = "0.12.0"
+__version__ = "0.13.0"

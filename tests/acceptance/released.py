@@ -35,13 +35,14 @@ FOLDER_PLACEHOLDER = "/RELEASE-FOLDER"
 MACHINE_PLACEHOLDER = "MACHINE-DIGEST"
 FILES_WITH_PLACEHOLDER = (
     "coordinator/continuous-backup.*",
+    "coordinator/earlier-backups",
     "coordinator/full-backups/catalog",
     "coordinator/full-backups/comparison",
     "coordinator/place.json",
     "backup-writer/keys",
     "backup-writer/unfinished-change",
-    "run/setup.json",
-    "run/audit.toml",
+    "run/*.json",
+    "run/*.toml",
     ".*.acknowledged.json",
 )
 AGE_CHUNK_BYTES = 65536
@@ -84,9 +85,10 @@ class ReleasedInstallation:
         for pattern in FILES_WITH_PLACEHOLDER:
             for file in folder.rglob(pattern):
                 file.write_bytes(file.read_bytes().replace(FOLDER_PLACEHOLDER.encode(), bytes(folder)))
-        for file in folder.glob(f"*/domain/{MACHINES_FILE}"):  # or the data would be a clone
-            machine = sha256(identify_origin(self.data).machine.encode()).hexdigest()
-            file.write_text(file.read_text().replace(MACHINE_PLACEHOLDER, machine))
+        machine = identify_origin(self.data).machine
+        for file in folder.rglob(f"domain/{MACHINES_FILE}"):  # or the data would be a clone
+            text = file.read_text().replace(MACHINE_PLACEHOLDER, sha256(machine.encode()).hexdigest())
+            file.write_text(text if machine else text.replace("permanent", ""))
         then = json.loads((folder / "expected.json").read_text().replace(FOLDER_PLACEHOLDER, str(folder)))
         self.then: dict[str, Any] = convert_first_release_record(then) if "regions" in then else then
         for backup in then.get("opened_backups", []):

@@ -37,7 +37,7 @@ def test_an_older_version_is_refused_a_roll_and_migrates_when_the_chart_is_reins
         assert "only a backup from before it leads back" in printed
         assert "uninstall the chart" in printed
         rolling, *_, finishing = operating.read_rolling_commands()
-        assert "only version 0.11 with a finished upgrade" in cluster.attempt(rolling).stderr
+        assert "only version 0.12 with a finished upgrade" in cluster.attempt(rolling).stderr
         assert set(operating.list_image_tags(cluster).values()) == {"OLD"}
 
         cluster.type(*pages.read_commands("upgrade.md", "Migrate on Kubernetes"), finishing)

@@ -26,7 +26,6 @@ from tests.containers.operating import (
     mount_disks,
     read_commands,
     read_last_steps_with_recovery_member,
-    read_next_steps,
     require_only_guarded_secrets,
     set_up_backups,
     start,
@@ -152,7 +151,7 @@ def check_out_last_release(engine: Engine) -> str:
     return str(checkout / "docs/how-to" / PAGE)
 
 
-def test_the_last_release_gains_backups_and_an_archive_and_returns(engine: Engine) -> None:
+def test_the_last_release_is_upgraded_and_returns(engine: Engine) -> None:
     enter_old_checkout = "cd old/deploy/container"
     old_version = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
     old_page = check_out_last_release(engine)
@@ -160,37 +159,24 @@ def test_the_last_release_gains_backups_and_an_archive_and_returns(engine: Engin
     start(engine, "old")
     encrypt(engine)
     old = decrypt(engine)
-    keygen, job = read_commands("Back up", old_page)
-    engine.type(enter_old_checkout, keygen, job, "cp recovery.key ../../../checkout/deploy/container")
-    engine.type("ls /mnt/backup > ~/disks/before-upgrade")
+    engine.type(enter_old_checkout, *read_commands("Back up", old_page))
+    engine.type("find /mnt/backup -type f > ~/disks/before-upgrade")
 
     *upgrading, finishing = pages.read_upgrade_commands("With Compose")
-    engine.type(CD_COMMAND, "unset KEYSTEAD_STRICT", *upgrading, job)
+    engine.type(CD_COMMAND, *upgrading)
     assert decrypt(engine) == old
-    steps = read_next_steps(engine, "--check")
-    assert "production-audit-archive" in steps
-    assert any("keystead backup setup" in step for step in steps.values())
-    is_strict = "strict = true" in engine.type(
-        CD_COMMAND, "docker compose cp init:/etc/keystead/module-1.toml - | tar -xO"
-    )
-    assert is_strict == can_lock_memory()
-    checked = engine.attempt(CD_COMMAND, "unset KEYSTEAD_STRICT", "keystead status --check").stdout
-    assert ("KEYSTEAD_STRICT=false" in checked) != is_strict
-    assert "proved" in type_section(engine, PAGE, "Back up")
-    type_section(engine, PAGE, "Archive the audit trails")
-    wait_until(lambda: engine.type("find /mnt/archive -name '*.log*'"))
+    assert "proved" in engine.type(CD_COMMAND, "keystead backup now")
 
     showing, *leaving, returning, version, listing = read_commands("Go back with Compose", "upgrade.md")
     assert "upgrade finish" in engine.attempt(CD_COMMAND, f"{showing} 2>&1").stdout
     engine.type(CD_COMMAND, *leaving)
     assert f"keystead {old_version}" in engine.type(enter_old_checkout, returning, version, listing)
     assert decrypt(engine) == old
-    assert "proved" in engine.type(enter_old_checkout, job)
-    assert "\nproblem:" not in engine.type(enter_old_checkout, "docker compose run --rm init status")
+    assert "proved" in engine.type(enter_old_checkout, "./keystead backup now")
 
-    engine.type(CD_COMMAND, *upgrading, finishing, *read_commands("Back up"))
+    engine.type(CD_COMMAND, *upgrading, finishing)
     *stopping, building = read_commands("Restore the old version with Compose", "upgrade.md")
-    engine.type(CD_COMMAND, *stopping, "cd /mnt/backup", "ls | grep -vxFf ~/disks/before-upgrade | xargs rm -r")
+    engine.type(CD_COMMAND, *stopping, "find /mnt/backup -type f | grep -vxFf ~/disks/before-upgrade | xargs rm")
     engine.type(enter_old_checkout, building, *read_commands("Restore a backup", old_page))
     assert old_version in engine.type(CD_COMMAND, "docker compose exec coordinator keystead --version")
     assert decrypt(engine) == old

@@ -35,7 +35,7 @@ _INSTALL_RELEASE_SCRIPT = f"""
 rm -r /opt/keystead-*
 cd {_RELEASE_INSTALLER}
 export PIP_FIND_LINKS=$PWD/packages
-/usr/bin/python3 -m venv /opt/keystead
+$python -m venv /opt/keystead
 /opt/keystead/bin/pip --quiet install --require-hashes -r requirements/run.lock
 tar -xf /program.tar.xz -C /opt/keystead/lib/python*/site-packages
 /opt/keystead/bin/python -m compileall -q /opt/keystead/lib/python*/site-packages/keystead
@@ -49,7 +49,8 @@ mv /etc/systemd/system/keystead.tmpfiles.conf /usr/lib/tmpfiles.d/keystead.conf
 systemd-sysusers
 chmod 0700 /root  # as on Debian
 """
-"""Releases ran on Debian's Python. The earlier ones accept the locked packages of the last."""
+_LAST_RELEASE_ON_DEBIANS_PYTHON = "11"
+"""Earlier releases accept its locked packages."""
 
 
 def open_cached_disk(folder: Path, system: Path | None = None) -> Disk:
@@ -86,11 +87,14 @@ def build_release_image(folder: Path, base: Disk, release: str = "*") -> Disk:
     """
     disk = Disk(folder, base)
     installer = disk.files / _RELEASE_INSTALLER.lstrip("/")
-    shutil.unpack_archive(find_last_release_file("*/installer.tar.xz"), installer)
-    _download_locked("/usr/bin/python3", installer, ("run", "patroni"), installer / "packages")
+    is_last = release == "*"
+    locks = find_last_release_file(f"{release if is_last else _LAST_RELEASE_ON_DEBIANS_PYTHON}/installer.tar.xz")
+    shutil.unpack_archive(locks, installer)
+    python = PYTHON if is_last else "/usr/bin/python3"
+    _download_locked(sys.executable if is_last else python, installer, ("run", "patroni"), installer / "packages")
     for name in ("program", "units"):
         shutil.copy(find_last_release_file(f"{release}/{name}.tar.xz"), disk.files)
-    run_on_disk(disk, _INSTALL_RELEASE_SCRIPT + ("deploy/systemd/install-patroni" if release == "*" else ""))
+    run_on_disk(disk, f"python={python}{_INSTALL_RELEASE_SCRIPT}{'deploy/systemd/install-patroni' if is_last else ''}")
     return disk
 
 

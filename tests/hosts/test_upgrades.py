@@ -67,8 +67,7 @@ def set_up_hosts_with_old_release(site: Site, image: Disk) -> list[Machine]:
         for other in site.hosts.values():
             host.copy("/var/lib/keystead/application.json", other)
             other.run("keystead host accept application.json")
-        # With "=", the request gets no --yes, which that version lacks.
-        first.run("keystead domain request --data /var/lib/keystead --sign-with=operator_key add-host application.json")
+        first.run("keystead domain request --yes --sign-with operator_key add-host application.json")
         site.add_serving_host(host)
     site.configure_load_balancer()
     return hosts
@@ -123,7 +122,8 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, rele
                 site.type_command(host, going_back)
             assert list_running_program_directories(host) == {"/opt/keystead"}
         site.type_command(first, substitute(undoing, {"/opt/keystead-VERSION": program}))
-        first.run("keystead backup --data /var/lib/keystead --to keystead.backup")
+        first.run("keystead backup keygen --recovery-key recovery.key --output recipients")
+        first.run("keystead backup --to copy.age --encrypt-with recipients --with-root-slots")
         new.require_decrypted()
 
         for host in hosts:
@@ -135,32 +135,21 @@ def test_hosts_are_upgraded_one_after_the_other_and_rolled_back(site: Site, rele
         one.require_decrypted()
 
 
-def list_running_pythons(host: Machine, process_pattern: str) -> set[str]:
-    return set(host.run(f"pgrep --full '{process_pattern}' | xargs -I PID readlink /proc/PID/exe").split())
-
-
-def test_the_services_and_patroni_move_to_the_new_python_and_only_the_services_go_back(
-    site: Site, release_image: Disk
-) -> None:
-    services, patroni = "^/opt/keystead[^ ]* [^ ]*/keystead serve", "^/opt/keystead-patroni"
+def test_hosts_with_the_built_in_database_are_upgraded_and_go_back(site: Site, release_image: Disk) -> None:
     own_database.set_up_three_hosts(site, release_image)
     old, servers = Ciphertext(site), own_database.wait_for_healthy_cluster(site)
     hosts = [servers[standing] for standing in ("standby", "synchronous", "primary")]
-    old_python = hosts[0].run("realpath /usr/bin/python3")
     with run_load(site) as load:
         for host in hosts:
-            assert list_running_pythons(host, services) == list_running_pythons(host, patroni) == {old_python}
             upgrade(site, load, host)
-            assert list_running_pythons(host, services) == list_running_pythons(host, patroni) == {images.PYTHON}
     new = Ciphertext(site)
 
     (going_back,) = pages.find_commands(PAGE, "Go back under systemd", "--back")
     for host in hosts:
         site.type_command(host, going_back)
-        assert list_running_pythons(host, services) == {old_python}
+        assert list_running_program_directories(host) - {"/opt/keystead-patroni"} == {"/opt/keystead"}
         host.run("systemctl restart keystead-database-server")
         own_database.wait_for_healthy_cluster(site)
-        assert list_running_pythons(host, patroni) == {images.PYTHON}
     for one in (old, new, retry_until_success(lambda: Ciphertext(site))):
         one.require_decrypted()
 

@@ -10,9 +10,9 @@ from keystead.errors import NeedsHigherLevel, NotReady
 
 MIN_SUPPORTED_FORMAT_LEVEL: Final = 1
 """The formats of version 0.1.0, which predates format levels."""
-MIN_WRITTEN_FORMAT_LEVEL: Final = 11
+MIN_WRITTEN_FORMAT_LEVEL: Final = 12
 """The floor: services never run below this level, because older data is first migrated to it."""
-MAX_SUPPORTED_FORMAT_LEVEL: Final = 12
+MAX_SUPPORTED_FORMAT_LEVEL: Final = 13
 """The newest level that this version reads."""
 VERSION_BY_LEVEL: Final = {
     1: "0.1.0",
@@ -27,6 +27,7 @@ VERSION_BY_LEVEL: Final = {
     10: "0.10.0",
     11: "0.11.0",
     12: "0.12.0",
+    13: "0.13.0",
 }
 """The Keystead version that introduced each format level."""
 _FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {
@@ -41,6 +42,7 @@ _FIRST_DB_REVISION_BY_FORMAT_LEVEL: Final = {
     10: "0019",
     11: "0020",
     12: "0021",
+    13: "0022",
 }
 """The first database schema revision of each format level above the oldest."""
 

@@ -342,8 +342,8 @@ def test_an_interrupted_end_of_an_upgrade_can_be_repeated(tmp_path: Path) -> Non
             async with open_database_context(locate_repository(roles.data)) as database:
                 return await SqlDataFormatLevelRepository(database).read_data_format_level()
 
-        modify_repository(roles.data, ("INSERT INTO alembic_version VALUES ('0020')", ()))  # as after version 0.11
-        for side, expected in ((FailpointPosition.BEFORE, 11), (FailpointPosition.AFTER, MAX_SUPPORTED_FORMAT_LEVEL)):
+        modify_repository(roles.data, ("INSERT INTO alembic_version VALUES ('0021')", ()))  # as after version 0.12
+        for side, expected in ((FailpointPosition.BEFORE, 12), (FailpointPosition.AFTER, MAX_SUPPORTED_FORMAT_LEVEL)):
             roles.start("coordinator", f"{side}-{DurableWriteKind.FORMAT_LEVEL}:kill")
             begun = time.monotonic()
             while roles.processes["coordinator"].poll() is None:

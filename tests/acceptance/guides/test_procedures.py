@@ -45,8 +45,6 @@ class Operator:
                 agreed = re.sub(
                     "confirm-clock|accept-loss|backup setup(?= --to backups .*restored)", r"\g<0> --yes", command
                 )
-                if self._old_program.exists():  # with "=", a request gets no --yes, which the last release lacks
-                    agreed = agreed.replace("--sign-with ", "--sign-with=")
                 lines += run_in_one_shell([agreed], self.folder)[0]
         return "\n".join(lines)
 

@@ -146,7 +146,7 @@ def test_a_migration_that_is_killed_at_any_step_is_completed_by_the_next(tmp_pat
         if read_level(data) < MIN_WRITTEN_FORMAT_LEVEL:
             assert dump_database(data / "repository.sqlite") == before
         migrate(data)
-        assert (read_level(data), (data / "domain/format-level").read_text()) == (11, "11")
+        assert (read_level(data), (data / "domain/format-level").read_text()) == (12, "12")
         assert read_policy(data).order != read_policy(original).order
         assert dump_database(data / KEPT / "repository.sqlite") == before
         assert (data / KEPT / "domain/format-level").read_text() == "10"
@@ -182,7 +182,7 @@ def test_the_older_version_runs_again_on_the_kept_files(tmp_path):
         assert_responses_are_unchanged(released, service, released.then["calls"])
         lost = service.create_client().create_key()["KeyMetadata"]["KeyId"]
     assert "migrated the data of us-east-1" in "".join(service.lines)
-    assert tomllib.loads((released.data / "installation.toml").read_text())["format_level"] == 11
+    assert tomllib.loads((released.data / "installation.toml").read_text())["format_level"] == 12
     restoring, moving_trails, accepting = pages.read_commands("upgrade.md", "Go back after a migration")
     subprocess.run(["sh", "-ec", f"{restoring}\n{moving_trails}"], cwd=released.data, check=True)
     assert read_level(released.data) == 4
@@ -228,7 +228,7 @@ def test_postgresql_is_migrated_once_the_coordinator_of_another_host_has_stopped
         assert read_level(released.data) == 10
         for host in (released.data, second):
             migrate(host)
-            assert (read_level(host), (host / "domain/format-level").read_text()) == (11, "11")
+            assert (read_level(host), (host / "domain/format-level").read_text()) == (12, "12")
 
 
 def test_services_do_not_start_before_the_migration(tmp_path, monkeypatch):
@@ -299,8 +299,8 @@ def test_a_restore_migrates_its_result_and_keeps_nothing(tmp_path):
     backup, _ = min(released.then["backups"].items(), key=lambda backup: backup[1])
     data = tmp_path / "restored"
     run_successfully("restore", tmp_path / backup, "--data", data)
-    assert (read_level(data), (data / "domain/format-level").read_text()) == (11, "11")
-    assert create.require_installation(data).format_level == 11
+    assert (read_level(data), (data / "domain/format-level").read_text()) == (12, "12")
+    assert create.require_installation(data).format_level == 12
     assert not (data / KEPT).exists()
 
 

@@ -68,6 +68,7 @@ SALTED_ARCHIVE = RELEASES / "9" / "installation.tar.xz"
 DRILLED_ARCHIVE = RELEASES / "10" / "installation.tar.xz"
 STATEMENT_ARCHIVE = RELEASES / "10" / "finished.tar.xz"
 RENAMED_TARGET_ARCHIVE = RELEASES / "11" / "installation.tar.xz"
+HEALED_ARCHIVE = RELEASES / "12" / "installation.tar.xz"
 RECOVERY_ARCHIVES = [RELEASES / "1" / "installation.tar.xz", *sorted(RELEASES.glob("*/recovery.tar.xz"))]
 IDENTITY_OPTIONS = ("--identity", "--identity-port", "0")
 
@@ -131,7 +132,7 @@ def assert_make_up_works(released: ReleasedInstallation, service: Service) -> No
 
 @parametrize_archives(
     *[archive for name in SINGLE_HOST_ARCHIVES for archive in sorted(RELEASES.glob(f"*/{name}.tar.xz"))],
-    soak=("4-finished", "4-development"),
+    soak=("4-finished", "4-development", "12-finished"),
 )
 def test_a_released_data_directory_opens(released: ReleasedInstallation) -> None:
     """With keys, users, domain documents, shredded and suspended keys, and audit trails."""
@@ -198,18 +199,24 @@ def test_a_released_continuous_backup_is_restored(released: ReleasedInstallation
         pytest.param(BOUNDED_ARCHIVE, "newest", id="8-newest"),
         pytest.param(SALTED_ARCHIVE, "newest", id="9-newest"),
         pytest.param(DRILLED_ARCHIVE, "newest", id="10-newest"),
-        pytest.param(RENAMED_TARGET_ARCHIVE, "newest", id="11-newest", marks=pytest.mark.essential),
+        pytest.param(RENAMED_TARGET_ARCHIVE, "newest", id="11-newest"),
         pytest.param(RELEASES / "11" / "unencrypted.tar.xz", "unencrypted", id="11-unencrypted"),
         pytest.param(RELEASES / "11" / "unencrypted.tar.xz", "changes", id="11-changes"),
         pytest.param(RELEASES / "11" / "unfinished.tar.xz", "unencrypted", id="11-level-9", marks=pytest.mark.soak),
         pytest.param(RELEASES / "11" / "finished.tar.xz", "job", id="11-job"),
         pytest.param(RELEASES / "11" / "finished.tar.xz", "set-aside", id="11-set-aside", marks=pytest.mark.soak),
+        pytest.param(HEALED_ARCHIVE, "newest", id="12-newest", marks=pytest.mark.essential),
+        pytest.param(HEALED_ARCHIVE, "copy", id="12-copy", marks=pytest.mark.soak),
+        pytest.param(RELEASES / "12" / "finished.tar.xz", "newest", id="12-upgraded", marks=pytest.mark.soak),
+        pytest.param(RELEASES / "12" / "options.tar.xz", "newest", id="12-two-regions"),
+        pytest.param(RELEASES / "12" / "host.tar.xz", "newest", id="12-host", marks=pytest.mark.soak),
         pytest.param(RELEASES / "9" / "database.tar.xz", "job", id="9-job", marks=pytest.mark.soak),
     ],
     indirect=["released"],
 )
 def test_a_released_backup_of_any_kind_is_restored(released: ReleasedInstallation, source: str) -> None:
-    shutil.rmtree(released.data)
+    for lost in filter(Path.exists, (released.data, released.folder / "restored")):
+        shutil.rmtree(lost)
     released.then |= released.then["restores"][source]
     for backup in released.then.get("without", []):
         (released.folder / backup).unlink()
@@ -461,6 +468,37 @@ def test_released_erasure_statements_verify_with_only_the_domain_id(released):
         assert ended.returncode == (ExitStatus.WAITING if "SHRED_PENDING" in values else ExitStatus.DONE)
         report = str(json.loads(ended.stdout))
         assert [value for value in values if value not in report] == []
+
+
+@parametrize_archives(HEALED_ARCHIVE)
+@only_sqlite("the target belongs to the installation on SQLite")
+def test_a_released_host_knows_its_backups_and_its_replaced_recovery_key(released):
+    run = partial(run_keystead_command, cwd=released.folder)
+    with run_service(released):
+        listing = run("backup", "list", "--json", "--data=data").stdout
+        assert run("backup", "drill", "--recovery-key=recovery.key", "--data=data").returncode == ExitStatus.DONE
+        stolen = run("backup", "--to=stolen.age", "--encrypt-with=replaced.recipients", "--data=data")
+    assert [name for name in released.then["listed_backups"] if name not in listing] == []
+    assert stolen.returncode == ExitStatus.REFUSED
+
+
+@parametrize_archives(RELEASES / "12" / "reverted.tar.xz", soak=("12-reverted",))
+@only_sqlite("the release's data is in SQLite")
+def test_a_released_host_keeps_the_users_that_it_took_from_its_target(released):
+    with run_service(released) as service:
+        assert_responses_are_unchanged(released, service, released.then["calls"])
+
+
+@parametrize_archives(RELEASES / "12" / "outdated.tar.xz")
+@only_sqlite("the release's data is in SQLite")
+def test_a_released_host_that_lacks_a_revocation_serves_only_after_the_loss_is_accepted(released):
+    """Without the target, only the host's own record shows that its users are outdated."""
+    shutil.rmtree(released.folder / "backups")
+    with pytest.raises(AssertionError, match="accept-loss"), run_service(released):
+        pass
+    run_successfully("repository", "accept-loss", "--yes", "--data", released.data)
+    with run_service(released) as service:
+        assert_responses_are_unchanged(released, service, released.then["calls"])
 
 
 def assert_held_key_is_revived(released: ReleasedInstallation, service: Service, held: Mapping[str, Any]) -> None:

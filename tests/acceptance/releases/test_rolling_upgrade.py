@@ -222,7 +222,7 @@ def test_services_are_upgraded_one_by_one_and_rolled_back(tmp_path: Path) -> Non
             for role in reversed(UPGRADE_ORDER):
                 installation.replace(role, is_new=False)
         installation.run("upgrade", "undo", is_new=True)
-        installation.run("backup", "--to", tmp_path / "old.backup", is_new=False)
+        installation.run("backup", "--to", tmp_path / "old.age", is_new=False)
         client = installation.create_client()
         for plaintext, blob in made[:: max(1, len(made) // 50)]:
             assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == plaintext

@@ -13,7 +13,6 @@ import pytest
 
 from keystead.admin.provision.upgrade.cluster_upgrade import FLOOR_ANNOTATION
 from keystead.admin.provision.upgrade.forecast import UpgradeFacts, forecast_restart
-from keystead.backup.state.state_files import READ_BACK_REQUEST_FILE
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.namespace import Namespace
 from tests.acceptance.probes import wait_until
@@ -80,7 +79,7 @@ def test_the_advice_leads_from_an_older_version_to_a_finished_upgrade(tmp_path: 
         assert show_status(data).returncode == ExitStatus.DONE
 
 
-def test_the_last_release_is_told_what_a_restart_would_end(tmp_path: Path) -> None:
+def test_an_older_release_is_told_what_a_restart_would_end(tmp_path: Path) -> None:
     data, old = tmp_path / "data", install_release(11, tmp_path)
     issuer = ("--url", "https://id.example", "--audience", "keystead", "--subject-claim", "email")
     with run_release(old, data):
@@ -89,13 +88,19 @@ def test_the_last_release_is_told_what_a_restart_would_end(tmp_path: Path) -> No
         subprocess.run([*adding, "--data", data, "--fingerprint", refused.stderr.split()[-1]], check=True)
         subprocess.run([*old, "principal", "issuer", "put", "id.example", *issuer, "--data", data], check=True)
         status = show_status(data, "--json")
-        assert list_codes(status) == ["root-secrets-in-memory", "no-automatic-backups", "email-unverified"]
+        assert list_codes(status) == [
+            "root-secrets-in-memory",
+            "migration-needed",
+            "no-automatic-backups",
+            "email-unverified",
+        ]
         showing, _, accepting, _ = read_advice(show_status(data))
         assert "module-3  active  root secret in memory" in run_successfully(*showing[1:])
+    with running_keystead(data):
         run_successfully(*accepting[1:], *issuer)
 
 
-def test_each_kind_of_backup_of_the_last_release_is_told_what_ends(tmp_path: Path, other_disk: Path) -> None:
+def test_each_kind_of_backup_of_an_older_release_is_told_what_ends(tmp_path: Path, other_disk: Path) -> None:
     """One installation adds one kind after the other. Then the advice repairs its job, whose files get new names."""
     data, files, key = tmp_path / "data", tmp_path / "files", tmp_path / "recovery.key"
     old = ["/usr/bin/env", f"KEYSTEAD_DATA={data}", *install_release(11, tmp_path)]
@@ -104,7 +109,9 @@ def test_each_kind_of_backup_of_the_last_release_is_told_what_ends(tmp_path: Pat
 
     def list_codes_after(*arguments: str | Path) -> list[str]:
         subprocess.run([*old, *arguments], check=True)
-        return list_codes(show_status(data, "--json"))
+        migration, *others = list_codes(show_status(data, "--json"))
+        assert migration == "migration-needed"
+        return others
 
     with run_release(old, data):
         subprocess.run([*old, "backup", "keygen", "--recovery-key", key, "--output", tmp_path / "keys"], check=True)
@@ -116,24 +123,23 @@ def test_each_kind_of_backup_of_the_last_release_is_told_what_ends(tmp_path: Pat
     with running_keystead(data):
         assert run_keystead_command(*map(str, job)).returncode == ExitStatus.REFUSED
         run_successfully(*(key if word in {"FILE", "recovery.key"} else word for word in setting_up[1:]))
-        assert list_codes(show_status(data, "--json")) == ["backup-job-changes"]
         run_successfully(*job)
+        assert "their names end in .age" in run_keystead_command("upgrade", "finish", "--yes", f"--data={data}").stderr
     assert [file.suffix for file in sorted(files.iterdir())] == [".age", ".backup", ".age"]
 
 
 def test_automatic_backups_of_the_last_release_raise_no_false_alarm(tmp_path: Path, other_disk: Path) -> None:
-    """Monitoring runs the new command from its installation on, and the old coordinator reads no backup on request."""
-    data, old = tmp_path / "data", install_release(11, tmp_path)
+    """Monitoring runs the new command from its installation on."""
+    data, old = tmp_path / "data", install_release(12, tmp_path)
     with run_release(old, data):
         setup = ("backup", "setup", "--to", other_disk, "--recovery-key", tmp_path / "recovery.key")
         subprocess.run([*old, *setup, "--data", data], check=True)
         assert list_codes(show_status(data, "--json")) == []
-        assert "intact when it was read back" in run_successfully("status", "--data", data)
-        assert not (data / "coordinator" / READ_BACK_REQUEST_FILE).exists()
+        assert "can be restored" in run_successfully("status", "--data", data)
 
 
 def test_the_chart_may_roll_only_once_the_upgrade_to_the_last_release_is_finished(tmp_path: Path) -> None:
-    data, old = ReleasedInstallation(RELEASES / "11/unfinished.tar.xz", tmp_path).data, install_release(11, tmp_path)
+    data, old = ReleasedInstallation(RELEASES / "12/unfinished.tar.xz", tmp_path).data, install_release(12, tmp_path)
     namespace = Namespace(tmp_path / "kms", data, get_keystead_command(), pod_program=old)
     for role in ("coordinator", "authentication"):
         namespace.add_pod(f"keystead-{role}-0", role, role)
@@ -153,12 +159,12 @@ def test_the_chart_may_roll_only_once_the_upgrade_to_the_last_release_is_finishe
             "next: follow docs/how-to/upgrade.md#on-kubernetes"
             in namespace.run("upgrade", "status", cwd=tmp_path).stdout
         )
-        assert f'"{FLOOR_ANNOTATION}": "11"' in workloads.read_text()
+        assert f'"{FLOOR_ANNOTATION}": "12"' in workloads.read_text()
 
 
 def test_the_advised_backup_is_taken_by_the_old_program(tmp_path: Path, other_disk: Path) -> None:
     """The last release stands in for those from 0.5 on, whose programs are not kept."""
-    data, old = tmp_path / "data", install_release(11, tmp_path)
+    data, old = tmp_path / "data", install_release(12, tmp_path)
     program = ("/usr/bin/env", f"KEYSTEAD_DATA={data}", *old)
     facts = UpgradeFacts(
         level=9, running_level=9, old_program=program, uses_postgresql=True, has_automatic_backups=True

@@ -33,10 +33,11 @@ from keystead.errors import NeedsHigherLevel, NotReady
         ("0019", 10),
         ("0020", 11),
         ("0021", 12),
+        ("0022", 13),
     ],
 )
 def test_the_oldest_usable_revision_has_the_level(revision: str, level: int) -> None:
-    """The last revisions that versions 0.1.0 to 0.11.0 know are 0006, 0008, 0009, 0011, and 0014 to 0020."""
+    """The last revisions that versions 0.1.0 to 0.12.0 know are 0006, 0008, 0009, 0011, and 0014 to 0021."""
     assert get_level_of_schema_revision(revision) == level
 
 

@@ -13,32 +13,7 @@ from tools.describe_interfaces import CONFIGURATIONS, LOWER_BOUNDS, UPPER_BOUNDS
 RESTRICTIONS = {"required", "enum", "pattern", *LOWER_BOUNDS, *UPPER_BOUNDS}
 """Facts that reject input. They may disappear but not appear. For all other facts, it is the other way round."""
 GROWING_LISTS = {"type", "enum", "errors", "parameters"}
-ACCEPTED_CHANGES: set[tuple[str, str]] = {
-    ("chart/backup/annotations", "default"),
-    ("chart/backup/claim", "default"),
-    ("chart/backup/deadlineSeconds", "default"),
-    ("chart/backup/enabled", "default"),
-    ("chart/backup/env", "default"),
-    ("chart/backup/keysSecret", "default"),
-    ("chart/backup/schedule", "default"),
-    ("chart/backup/storage/size", "default"),
-    ("chart/backup/storage/storageClassName", "default"),
-    ("chart/backup/upload", "default"),
-    ("chart/backup/target", "pattern"),
-    ("command/init/--no-bounded-history", "entry"),
-    ("command/up/--no-bounded-history", "entry"),
-    ("command/login/--client-secret", "entry"),
-    ("command/backup/continuous/--s3-settings", "entry"),
-    ("command/backup/continuous/--to", "entry"),
-    ("command/backup/settle", "entry"),
-    ("command/backup/settle/--data", "entry"),
-    ("command/backup/settle/--json", "entry"),
-    ("command/backup/settle/--not-rotated", "entry"),
-    ("command/backup/settle/--rotated", "entry"),
-    ("command/backup/settle/argument 1", "entry"),
-    ("command/shred/verify/--format", "default"),
-    ("command/shred/verify/--format", "minimum"),
-}
+ACCEPTED_CHANGES: set[tuple[str, str]] = set()
 """Each changed entry and fact. The breaking changes of this version must list them all."""
 
 

@@ -34,7 +34,7 @@ def test_an_upgrade_keeps_the_level(repository: str) -> None:
             stored = SqlDataFormatLevelRepository(database)
 
             async def earlier(transaction: Transaction) -> None:
-                await transaction.execute("INSERT INTO alembic_version (version_num) VALUES ('0020')")
+                await transaction.execute("INSERT INTO alembic_version (version_num) VALUES ('0021')")
 
             await database.write(earlier)
             before = await stored.read_data_format_level()
@@ -45,4 +45,4 @@ def test_an_upgrade_keeps_the_level(repository: str) -> None:
             await stored.increase_data_format_level(MAX_SUPPORTED_FORMAT_LEVEL)
             return [before, between, await stored.read_data_format_level()]
 
-    assert asyncio.run(levels()) == [11, 11, MAX_SUPPORTED_FORMAT_LEVEL]
+    assert asyncio.run(levels()) == [12, 12, MAX_SUPPORTED_FORMAT_LEVEL]

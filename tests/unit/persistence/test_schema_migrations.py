@@ -33,7 +33,7 @@ def test_the_stored_sql_matches_the_rendered_revisions(folder: str) -> None:
 def test_revisions_leave_the_last_release_working(engine: str) -> None:
     """Since the first release, they only add what it can do without. Those after the floor can be undone."""
     later = {name: script for name, script in render_directory(engine).items() if name > "0006"}
-    assert render_directory(f"{engine}_downgrades").keys() == {name for name in later if name > "0020"}
+    assert render_directory(f"{engine}_downgrades").keys() == {name for name in later if name > "0021"}
     harmless = r"CREATE (TABLE|INDEX)|UPDATE alembic_version|ALTER TABLE \w+ ADD COLUMN ((?!.*NOT NULL)|.*DEFAULT)"
     statements = [one.strip() for one in re.sub("--.*", "", "".join(later.values())).split(";") if one.strip()]
     assert [one for one in statements if not re.match(harmless, one)] == []
@@ -111,9 +111,9 @@ def test_attachments_are_kept_outside_of_the_index(tmp_path: Path, monkeypatch: 
 def test_the_last_release_uses_the_database_until_the_upgrade_is_finished(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Version 0.11 knows the revisions up to 0020."""
+    """Version 0.12 knows the revisions up to 0021."""
     path = tmp_path / "repository.sqlite"
-    _write(tmp_path, {name: script for name, script in STORED_SCRIPTS.items() if name <= "0020"})
+    _write(tmp_path, {name: script for name, script in STORED_SCRIPTS.items() if name <= "0021"})
 
     def start_earlier_version() -> str:
         with monkeypatch.context() as before:
@@ -135,29 +135,29 @@ def test_the_last_release_uses_the_database_until_the_upgrade_is_finished(
         with open_read_only(path) as connection:
             return connection.execute("SELECT name, replace(sql, char(10), '') FROM sqlite_master").fetchall()
 
-    assert start_earlier_version() == "0020"
+    assert start_earlier_version() == "0021"
     before = made()
     assert not undo_upgrade(path)
     upgrade(path)
     assert undo_upgrade(path)
     assert made() == before
-    assert start_earlier_version() == "0020"
+    assert start_earlier_version() == "0021"
     for _ in range(2):
         upgrade(path)
-        assert asyncio.run(level()) == 11
-        assert start_earlier_version() == "0020"
-    assert asyncio.run(level(12)) == 12
+        assert asyncio.run(level()) == 12
+        assert start_earlier_version() == "0021"
+    assert asyncio.run(level(13)) == 13
     with pytest.raises(OperatorError, match="this version of Keystead does not support"):
         start_earlier_version()
     assert not undo_upgrade(path)
-    assert asyncio.run(level(2)) == 12
+    assert asyncio.run(level(2)) == 13
 
 
 def test_an_unfinished_upgrade_to_the_last_release_is_not_undone() -> None:
     """The scripts for it are gone, and the others would raise the level without a migration."""
     downgrades = schema.load_revisions("sqlite_downgrades")
-    assert schema.list_downgrade_scripts(["0018", "0020"], downgrades) == []
-    assert schema.list_downgrade_scripts(["0020", "0021"], downgrades)
+    assert schema.list_downgrade_scripts(["0018", "0021"], downgrades) == []
+    assert schema.list_downgrade_scripts(["0021", "0022"], downgrades)
 
 
 def test_an_upgrade_that_fails_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -177,4 +177,4 @@ networkPolicy:
   prometheus: []
 
 # Do not set this. It tells the templates whether "helm upgrade --reuse-values" has kept the defaults of an earlier chart.
-valuesVersion: 0.12.0
+valuesVersion: 0.13.0

@@ -23,7 +23,7 @@ metadata:
   name: keystead-{{ .component }}
   labels: {{- include "keystead.labels" . | nindent 4 }}
   {{- if eq .component "coordinator" }}
-  annotations: {keystead/min-format-level: "11"} # lets the next upgrade roll: see refusals.yaml
+  annotations: {keystead/min-format-level: "12"} # lets the next upgrade roll: see refusals.yaml
   {{- end }}
 spec:
   serviceName: {{ index .hosts 0 }}

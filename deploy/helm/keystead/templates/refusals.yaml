@@ -62,7 +62,7 @@
 
 {{- /* Helm cannot read the format level in the database. "keystead upgrade status" can, and then sets this annotation. */}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace "keystead-coordinator" }}
-{{- if lt (dig "metadata" "annotations" "keystead/min-format-level" "0" . | atoi) 11 }}
-{{- fail (printf "only version 0.11 with a finished upgrade can run beside this version. To check that, run this with the new version, and follow its steps: keystead --namespace %s upgrade status" $.Release.Namespace) }}
+{{- if lt (dig "metadata" "annotations" "keystead/min-format-level" "0" . | atoi) 12 }}
+{{- fail (printf "only version 0.12 with a finished upgrade can run beside this version. To check that, run this with the new version, and follow its steps: keystead --namespace %s upgrade status" $.Release.Namespace) }}
 {{- end }}
 {{- end }}

@@ -5,6 +5,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from keystead.admin.common import clone_checks
 from keystead.admin.provision.upgrade import database_upgrade, host_upgrade, new_defaults
@@ -12,7 +13,6 @@ from keystead.admin.provision.upgrade.forecast import UpgradeFacts, UpgradeFindi
 from keystead.admin.provision.upgrade.memory_modules import list_memory_modules
 from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
-from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.errors import OperatorError, RepositoryError
 from keystead.host.advice import get_layout
 from keystead.host.data_directory import find_shared_services_directory, locate_repository
@@ -22,6 +22,9 @@ from keystead.persistence.domain.backups import has_untested_backup
 from keystead.persistence.engines import engine, sqlite
 from keystead.persistence.history.journal_copy import JOURNAL_DIRECTORY
 from keystead.primitives import presence
+
+_OLDEST_LEVEL_WITH_KNOWN_JOBS: Final = 11
+"""The records of older data are not examined, so such a host may have any backup job."""
 
 
 def read_level() -> int | None:
@@ -42,7 +45,7 @@ def gather_facts(named: Path, level: int, running_level: int, *, has_old_service
         has_automatic_backups=continuous_files.read_policy(Path()) is not None,
         has_continuous_backup=presence.exists(Path(COORDINATOR_SERVICE, state_files.SETTINGS_FILE)),
         has_recovery_key=_has_recovery_key(Path()) or _has_recovery_key(find_shared_services_directory(Path.cwd())),
-        may_have_unencrypted_job=level < MIN_WRITTEN_FORMAT_LEVEL or _may_have_unencrypted_job(),
+        may_have_unencrypted_job=level < _OLDEST_LEVEL_WITH_KNOWN_JOBS or _may_have_unencrypted_job(),
     )
 
 

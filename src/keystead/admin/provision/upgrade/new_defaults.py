@@ -36,21 +36,21 @@ def list_issuers_that_need_verified_email(stored: IdentityStore) -> list[Issuer]
 
 def forecast_new_defaults(data: Path, facts: UpgradeFacts) -> Iterator[UpgradeFinding]:
     """Yield the backup jobs, sign-ins and sessions of a host that this version would refuse or end."""
-    if facts.level >= LEVEL_OF_NEW_DEFAULTS:
-        return
-    yield from forecast_backups(facts, format_setup_command(data))
+    has_old_defaults = facts.level < LEVEL_OF_NEW_DEFAULTS
+    if has_old_defaults:
+        yield from forecast_backups(facts, format_setup_command(data))
     try:
         with open_store_directory(data) as disk:
             store = open_identity_store(disk)
     except OperatorError, OSError:  # as in the coordinator's container, or in an additional region
-        yield report_unchecked_issuers()
+        if has_old_defaults:
+            yield report_unchecked_issuers()
         return
-    for issuer in list_issuers_that_need_verified_email(store.current):
+    for issuer in list_issuers_that_need_verified_email(store.current) if has_old_defaults else ():
         what = f"sign-ins through {issuer.name} need the claim email_verified in this version"
         accepting = format_command("principal", "issuer", "put", issuer.name, "--accept-unverified-email", data=data)
         condition = "if the provider never sends it, and only administrators can set addresses"
-        when = " once this version runs" if facts.needs_migration else ""
-        step = f"{condition}, run this with the issuer's other options{when}: {accepting}"
+        step = f"{condition}, run this with the issuer's other options once this version runs: {accepting}"
         yield UpgradeFinding("email-unverified", what, step)
     if store.identities and not store.has_rotatable_keys:
         what = "finishing the upgrade replaces the identity store's key, which ends root and MFA sessions"

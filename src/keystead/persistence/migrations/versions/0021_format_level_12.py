@@ -8,7 +8,3 @@ depends_on = None
 
 def upgrade() -> None:
     """Change no table."""
-
-
-def downgrade() -> None:
-    """Change no table."""

@@ -26,28 +26,28 @@ def forecast(layout, level, **others):
 
 @pytest.mark.parametrize("layout", LAYOUTS, ids=lambda layout: layout.name)
 def test_only_a_migration_of_postgresql_needs_a_backup(layout):
-    assert forecast(layout, 11, uses_postgresql=True).keys() == {"next"}
-    assert forecast(layout, 10).keys() == {"migration-needed", "next"}
-    assert "its own manual" in forecast(layout, 10, uses_postgresql=True)["backup-needed"]
-    steps = forecast(layout, 10, uses_postgresql=True, has_automatic_backups=True)
+    assert forecast(layout, 12, uses_postgresql=True).keys() == {"next"}
+    assert forecast(layout, 11).keys() == {"migration-needed", "next"}
+    assert "its own manual" in forecast(layout, 11, uses_postgresql=True)["backup-needed"]
+    steps = forecast(layout, 11, uses_postgresql=True, has_automatic_backups=True)
     assert steps["backup-needed"].endswith("while its services run: old backup now")
 
 
 def test_root_secrets_in_memory_survive_only_a_roll():
     in_memory = {"memory_modules": ("module-3",)}
-    assert forecast(SystemdLayout(), 11, **in_memory) == {"next": "keystead upgrade host"}
-    steps = forecast(SystemdLayout(), 10, **in_memory)
+    assert forecast(SystemdLayout(), 12, **in_memory) == {"next": "keystead upgrade host"}
+    steps = forecast(SystemdLayout(), 11, **in_memory)
     assert steps["next"] == steps["root-secrets-in-memory"]
-    assert steps["next"].startswith("do not stop the services. Roll to 0.11 first")
-    assert forecast(SystemdLayout(), 10, running_level=11, **in_memory)["next"].endswith("old upgrade finish")
-    assert "roll to 0.11 first" in forecast(UpLayout(), 10, **in_memory)["root-secrets-in-memory"]
-    assert "root-secrets-in-memory" in forecast(UpLayout(), 11, **in_memory)
-    assert "root-secrets-in-memory" not in forecast(UpLayout(), 11, has_old_services=False, **in_memory)
+    assert steps["next"].startswith("do not stop the services. Roll to 0.12 first")
+    assert forecast(SystemdLayout(), 11, running_level=12, **in_memory)["next"].endswith("old upgrade finish")
+    assert "roll to 0.12 first" in forecast(UpLayout(), 11, **in_memory)["root-secrets-in-memory"]
+    assert "root-secrets-in-memory" in forecast(UpLayout(), 12, **in_memory)
+    assert "root-secrets-in-memory" not in forecast(UpLayout(), 12, has_old_services=False, **in_memory)
 
 
 def test_the_commands_for_compose_are_those_of_the_guide():
-    assert forecast(ComposeLayout(), 11)["next"] in pages.read_commands("upgrade.md", "With Compose")
-    assert forecast(ComposeLayout(), 10)["next"] == " && ".join(
+    assert forecast(ComposeLayout(), 12)["next"] in pages.read_commands("upgrade.md", "With Compose")
+    assert forecast(ComposeLayout(), 11)["next"] == " && ".join(
         pages.read_commands("upgrade.md", "Migrate with Compose")
     )
 

@@ -117,7 +117,7 @@ def test_finishing_an_upgrade_requires_confirmation(
 ) -> None:
     """Who asks without a terminal is told the cost, and what to add."""
     assert run_upgrade_command(data, "status") == ExitStatus.WAITING
-    assert "version 0.11.0 can still be started on this data" in capsys.readouterr().out
+    assert "version 0.12.0 can still be started on this data" in capsys.readouterr().out
     assert run_upgrade_command(data, "finish") == ExitStatus.REFUSED
     told = capsys.readouterr().err
     assert "loses all later changes" in told
@@ -171,7 +171,7 @@ def test_undo_names_the_only_version_that_starts_afterwards(
     monkeypatch.setattr("keystead.persistence.engines.engine.undo_upgrade", undo_upgrade)
     assert run_upgrade_command(data, "undo") == ExitStatus.DONE
     printed = capsys.readouterr().out
-    assert "the schema of version 0.11 again" in printed
+    assert "the schema of version 0.12 again" in printed
     assert "upgrade.md#go-back-after-a-migration" in printed
 
 
@@ -210,7 +210,7 @@ def test_the_json_status_names_the_regions_that_it_omits(data, capsys):
     assert "the region eu-west-1 is not included" in capsys.readouterr().err
 
 
-def test_the_status_names_the_issuers_whose_sign_ins_may_stop(data: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_status_names_the_issuers_whose_sign_ins_may_stop(data, monkeypatch, capsys):
     initialize_authentication(data, AccountId("123456789012"))
     store = CredentialStore(HostDisk(data / "authentication"), SystemRandomness())
     issuer = Issuer(name="by-id.example", url="https://id.example", audiences=("keystead",), keys=(), is_fetched=True)
@@ -220,6 +220,9 @@ def test_the_status_names_the_issuers_whose_sign_ins_may_stop(data: Path, capsys
         replace(issuer, name="chosen.example", subject="email", accepts_unverified_email=True),
     )
     store.save_new_version(replace(store.current, issuers=issuers))
+    assert run_upgrade_command(data, "status") == ExitStatus.WAITING
+    assert "sign-ins" not in capsys.readouterr().out, "the last release has this rule too"
+    monkeypatch.setattr(FakeCoordinator, "level", MIN_WRITTEN_FORMAT_LEVEL - 1)
     assert run_upgrade_command(data, "status") == ExitStatus.WAITING
     assert re.findall(r"sign-ins through (\S+)", capsys.readouterr().out) == ["by-mail.example"]
 

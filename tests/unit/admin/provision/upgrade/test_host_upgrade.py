@@ -151,7 +151,7 @@ def test_an_older_version_is_replaced_only_while_the_services_are_stopped(comman
 
 @pytest.mark.usefixtures("commands")
 def test_an_unfinished_upgrade_to_the_last_release_is_finished_by_its_own_program(tmp_path, monkeypatch):
-    assert refuse_roll(tmp_path, monkeypatch, "0.11.0").endswith(f": {tmp_path / 'program'} upgrade finish")
+    assert refuse_roll(tmp_path, monkeypatch, "0.12.0").endswith(f": {tmp_path / 'program'} upgrade finish")
 
 
 @pytest.mark.usefixtures("commands")
@@ -159,7 +159,7 @@ def test_no_stop_is_advised_that_would_destroy_a_root_secret(tmp_path, monkeypat
     (tmp_path / "data/module-2").mkdir(parents=True)
     (tmp_path / "data/module-2" / ROOT_SECRET_ID_FILE).touch()
     advice = refuse_roll(tmp_path, monkeypatch, "0.10.0")
-    assert "Roll to 0.11 first" in advice
+    assert "Roll to 0.12 first" in advice
     assert "systemctl stop" not in advice
 
 
