@@ -212,10 +212,14 @@ def add_operator(
         ),
     ] = None,
 ) -> None:
-    """Add an operator, or change an existing operator's name or permissions."""
-    from keystead.admin.domain.changes import build_change_to_add_operator
+    """Add an operator, or change an existing operator's name or permissions.
 
-    _request_change(context, lambda *_: build_change_to_add_operator(name, public_key, permission or []))
+    A name that another key has is refused, with the steps that replace that key.
+    """
+    from keystead.admin.domain.requests import request_operator_addition
+
+    source, request_options = context.obj
+    raise typer.Exit(request_operator_addition(source, name, public_key, permission or [], request_options))
 
 
 @app.command("remove-operator")

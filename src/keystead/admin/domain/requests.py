@@ -6,7 +6,17 @@ from typing import TypeAlias
 
 import msgspec
 
-from keystead.admin.domain import documents, files, host_removal, installation, peers, rotation_rights, signing
+from keystead.admin.domain import (
+    changes,
+    documents,
+    files,
+    host_removal,
+    installation,
+    operator_names,
+    peers,
+    rotation_rights,
+    signing,
+)
 from keystead.core.domain import approval, change_request, rule_syntax
 from keystead.core.domain.change_preview import (
     ChangePreview,
@@ -120,6 +130,26 @@ def request_change(
     return write_request(source, domain, change, options)
 
 
+def request_operator_addition(
+    source: documents.DomainDocumentLocation,
+    name: str,
+    public_key: str,
+    permissions: Sequence[str],
+    options: RequestOptions,
+) -> int:
+    """Request a new or changed operator, as ``request_change`` does, unless another key has that name."""
+
+    def build_change(state: DomainState, _: peers.LocalServicesClient) -> change_request.AddOperator:
+        change = changes.build_change_to_add_operator(name, public_key, permissions)
+        # Not a rule of the modules, because histories with two operators of one name must still verify.
+        if namesakes := operator_names.find_namesakes(state, change.operator):
+            request = operator_names.RequestPrefix(source, options.sign_with, options.fingerprints, options.yes)
+            raise operator_names.build_taken_name_error(state, change.operator, public_key, namesakes, request)
+        return change
+
+    return request_change(source, build_change, options)
+
+
 def request_host_removal(
     source: documents.DomainDocumentLocation,
     names: Sequence[str],
@@ -144,15 +174,15 @@ def request_host_removal(
 def request_rotation_rights(source: documents.DomainDocumentLocation, options: RequestOptions) -> int:
     """Request the next change that lets every host's coordinator rotate domain keys."""
     domain = documents.read_domain(source)
-    changes = rotation_rights.list_missing_changes(domain)
-    if not changes:
+    missing = rotation_rights.list_missing_changes(domain)
+    if not missing:
         print_message("no host's coordinator lacks a right that can be shared, so there is nothing to request")
         if options.as_json:
             print_json({"request": None})
         return ExitStatus.DONE
-    if len(changes) > 1:
-        print_message(f"this is the first of {len(changes)} changes; repeat the command once it is installed")
-    return write_request(source, domain, changes[0], options)
+    if len(missing) > 1:
+        print_message(f"this is the first of {len(missing)} changes; repeat the command once it is installed")
+    return write_request(source, domain, missing[0], options)
 
 
 def create_request_to_add_module(

@@ -100,3 +100,12 @@ def test_a_refused_removal_names_the_command_for_a_destroyed_module(tmp_path, mo
     command = ("domain", "request", "--domain-directory", "domain", "--domain", parties.state.domain.hex())
     assert run_cli([*command, "remove-module", "module-1"]) != 0
     assert run_cli(find_repetition(capsys.readouterr().err)) == 0
+
+
+def test_a_name_that_another_key_has_is_refused_for_a_new_key_and_for_a_renaming(sign_change, tmp_path, capsys):
+    for name in ("new", "ben"):
+        (tmp_path / f"{name}.pub").write_text(make_person(name).key.openssh_public_key)
+    for key in ("new.pub", "ben.pub"):
+        with pytest.raises(AssertionError):
+            sign_change("add-operator", "ada", str(tmp_path / key), "--permission", "govern")
+        assert "change-rules --replace old-ada=ada" in capsys.readouterr().err
