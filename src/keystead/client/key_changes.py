@@ -18,7 +18,7 @@ import msgspec
 from keystead import errors
 from keystead.client.connection import connect
 from keystead.client.key_labels import confirm_needed_labels, require_valid_tags
-from keystead.client.key_names import build_new_alias, resolve_key
+from keystead.client.key_names import build_new_alias, describe_names, fetch_names, resolve_key
 from keystead.client.key_reports import (
     KeyReport,
     build_report,
@@ -278,7 +278,7 @@ def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json:
             with suppress(errors.ServiceError):  # a deleted key, for example, has no last use, but can be shredded
                 warn_of_recent_use(client, key, key_id)
         warning = f"Nobody can undo this, and {describe_loss_of_data(client, key_id)}."
-        require_yes(f"Shred {_format_key_description(client, key, key_id)}? {warning}", yes=confirmed)
+        _confirm_destruction(client, "shred", key, key_id, warning, confirmed=confirmed)
         client.request("Keystead.ShredKey", KeyId=key_id)
     finish = format_command("shred", "finish")
     step = f"it is now known only as {key_id}; to make that final and get the receipt, run on the host: {finish}"
@@ -295,7 +295,7 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
     with connect(options) as client:
         key_id = resolve_key(client, key)
         warning = f"If you lose the private key for {file}, all data that is encrypted under the key is lost."
-        require_yes(f"Suspend {_format_key_description(client, key, key_id)}? {warning}", yes=confirmed)
+        _confirm_destruction(client, "suspend", key, key_id, warning, confirmed=confirmed)
         # The permission is not checked in advance, because a policy can make it depend on the public key.
         try:
             client.request("Keystead.SuspendKey", KeyId=key_id, PublicKey=public_key)
@@ -322,7 +322,7 @@ def suspend_key_by_exporting_it(
         key_id = resolve_key(client, key)
         _require_permission(client, key, key_id, "suspend")
         warning = f"If you lose {file}, all data that is encrypted under the key is lost."
-        require_yes(f"Suspend {_format_key_description(client, key, key_id)}? {warning}", yes=confirmed)
+        _confirm_destruction(client, "suspend", key, key_id, warning, confirmed=confirmed)
         with create_output_file(file, overwrite=False, advice=advice) as output:
             output.write(b64decode(client.request("Keystead.HandOverKey", KeyId=key_id)["SealedKey"]))
         # The service deletes its copy at this point, so the digest is taken from the file, which is durable by now.
@@ -430,17 +430,27 @@ def _require_permission(client: KmsClient, key: str, key_id: str, action: str, p
 def _build_permission_error(key: str, action: str, reason: str | None) -> errors.OperatorError:
     permissions = " and ".join(_PERMISSIONS_BY_RESTRICTED_ACTION[action])
     command = format_command("key", "allow", key, action)
+    erasing = (
+        "the job erase covers only keys whose names all have its prefix; "
+        f"an administrator sees the names with {format_remote_command('key', 'show', key)}"
+    )
     return errors.ForbiddenError(
         f"nothing was changed: {reason}",
         f"{suggest_explanation(reason or '')}; "
         f"kms:* does not include {permissions}; "
         f"unless a Deny applies, and if you may change the key's policy, run: {command}",
+        details=(erasing,) if action == "shred" else (),
     )
 
 
-def _format_key_description(client: KmsClient, key: str, key_id: str) -> str:
-    """Name a key with its ID and the endpoint, because the same name can exist in several installations."""
-    return f"{key if key == key_id else f'{key} ({key_id})'} at {client.endpoint}"
+def _confirm_destruction(
+    client: KmsClient, action: str, key: str, key_id: str, warning: str, *, confirmed: bool
+) -> None:
+    """Ask with the key's ID and the endpoint, because the same name can exist in several installations."""
+    if not confirmed:
+        names = describe_names(fetch_names(client, key_id, _PERMISSIONS_BY_RESTRICTED_ACTION[action][0]))
+        subject = key if key == key_id else f"{key} ({key_id})"
+        require_yes(f"{action.title()} {subject} at {client.endpoint}? {names} {warning}", yes=False)
 
 
 def _infer_usage(spec: str | None) -> str | None:

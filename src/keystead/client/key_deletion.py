@@ -3,7 +3,15 @@
 from keystead import errors
 from keystead.client.connection import connect
 from keystead.client.key_changes import print_result
-from keystead.client.key_names import ALIAS_PREFIX, expand_key_name, explain_hold, is_key_held, resolve_key
+from keystead.client.key_names import (
+    ALIAS_PREFIX,
+    describe_names,
+    expand_key_name,
+    explain_hold,
+    fetch_names,
+    is_key_held,
+    resolve_key,
+)
 from keystead.client.key_reports import describe_loss_of_data, format_timestamp, warn_of_recent_use
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
@@ -19,8 +27,9 @@ def delete_key(options: ConnectionOptions, key: str, days: int, *, confirmed: bo
             return print_result(key_id, "held", f"nothing was changed: {problem}", advice, as_json=as_json)
         may_be_in_use = warn_of_recent_use(client, key, key_id)
         loss = describe_loss_of_data(client, key_id)
-        question = f"Requests with {key} will fail from now on. Delete it?"
-        require_yes(question, yes=confirmed or not may_be_in_use)
+        if may_be_in_use and not confirmed:
+            names = describe_names(fetch_names(client, key_id, "kms:ScheduleKeyDeletion"))
+            require_yes(f"Requests with {key} will fail from now on. {names} Delete it?", yes=False)
         response = client.request("ScheduleKeyDeletion", KeyId=key_id, PendingWindowInDays=days)
     date = response.get("DeletionDate")
     when = f"{days} days after its last replica" if date is None else f"on {format_timestamp(date)}"

@@ -1,6 +1,7 @@
 """Converts the names that people give to keys into the identifiers of the KMS API. A name is an alias."""
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -50,6 +51,28 @@ def describe_key(client: KmsClient, key: str) -> dict[str, Any]:
                 if held := client.request("Keystead.DescribeShredding", KeyId=name).get("HeldKey"):
                     return {**held, "KeyState": HELD_STATE}
         raise
+
+
+def fetch_names(client: KmsClient, key_id: str, action: str) -> list[str] | None:
+    """Return all names of a key that the caller wants to destroy with this action; None if they cannot be read."""
+    aliases = None
+    with suppress(ServiceError):
+        aliases = client.request("Keystead.CheckPermissions", KeyId=key_id, Actions=[action]).get("Aliases")
+    if aliases is None:  # the action is denied or depends on its parameters, or the service is older
+        try:
+            aliases = [alias["AliasName"] for alias in client.list_all("ListAliases", "Aliases", KeyId=key_id)]
+        except ServiceError:
+            return None
+    return sorted(alias.removeprefix(ALIAS_PREFIX) for alias in aliases)
+
+
+def describe_names(names: Sequence[str] | None) -> str:
+    """Return the sentence about a key's names in the question before its destruction."""
+    if names is None:
+        return "Its names could not be read, so it may have others."
+    if len(names) > 1:
+        return f"It has {len(names)} names: {', '.join(names)}."
+    return f"Its only name is {names[0]}." if names else "It has no name."
 
 
 def is_key_held(client: KmsClient, key: str) -> bool:

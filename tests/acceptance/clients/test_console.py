@@ -201,6 +201,18 @@ def test_destroying_a_key_warns_of_a_use_since_the_page_was_opened(page, service
     assert "root" in run_shown_command(service, dialog.get_by_text("keystead key who")).stdout
 
 
+def test_destroying_a_key_lists_all_names_also_one_added_since_the_page_was_opened(page, kms):
+    key = kms.create_key()["KeyMetadata"]["KeyId"]
+    kms.create_alias(AliasName=f"alias/tenant/{key}", TargetKeyId=key)
+    open_view(page, f"#/keys/{key}")
+    expect(page.get_by_role("button", name="Shred")).to_be_visible()
+    kms.create_alias(AliasName=f"alias/payroll/{key}", TargetKeyId=key)
+    for label in ("Schedule deletion", "Shred", "Suspend"):
+        page.get_by_role("button", name=label).click()
+        expect(page.get_by_role("dialog")).to_contain_text(f"payroll/{key}, tenant/{key}")
+        page.keyboard.press("Escape")
+
+
 def test_a_deletion_waits_for_the_last_use_and_says_if_it_is_unknown(page, kms):
     open_view(page, f"#/keys/{kms.create_key()['KeyMetadata']['KeyId']}")
     held = []

@@ -48,11 +48,13 @@ function confirmChange(key, change) {
     const warning = change.warnsOfRecentUse
         ? renderRecentUse(key)
         : change.labels && !change.fields && renderLockoutRisk(key, change.labels(), shownRisks);
+    const names = change.warnsOfRecentUse && renderNames(key, change);
     const denial = renderDenial(key, change);
     showConfirmDialog({
         title: `${change.label}: ${key.name}`,
         explanation: [
             change.explanation.map((paragraph) => h("p", {}, paragraph)),
+            names && h("div", { "aria-live": "polite" }, asyncContent(names)),
             key.MultiRegion &&
                 LIFECYCLE_CHANGES.includes(change) &&
                 notice(
@@ -72,7 +74,7 @@ function confirmChange(key, change) {
         fields: change.fields?.(key),
         label: denial ? `${change.label} anyway` : change.label,
         isDangerous: change.isDangerous,
-        ready: warning,
+        ready: warning && Promise.allSettled([warning, names]),
         async submit(values) {
             if (change.labels) await requireAcceptedRisk(key, change.labels(values), shownRisks);
             await call(change.operation, { KeyId: key.Arn, ...(await change.parameters?.(values, key)) });
@@ -82,6 +84,19 @@ function confirmChange(key, change) {
             };
         },
     });
+}
+
+/** Asks the service again, because the key may have got another alias since the page was loaded. */
+async function renderNames(key, change) {
+    try {
+        const check = await key.callForKey("Keystead.CheckPermissions", { Actions: [getAction(change.operation)] });
+        const aliases = check.Aliases ?? (await key.list("ListAliases", "Aliases")).map((alias) => alias.AliasName);
+        const names = aliases.map((alias) => alias.replace("alias/", "")).sort();
+        if (names.length > 1) return notice("warning", `This key has ${names.length} names`, names.join(", "));
+        return h("p", {}, names.length ? `Its only name is ${names[0]}.` : "It has no name.");
+    } catch (error) {
+        return notice("warning", "This key may have other names", `They cannot be read: ${error.message}`);
+    }
 }
 
 /** Asks the service again, because the page may have been open since before the last use. */

@@ -698,6 +698,8 @@ class CheckPermissionsResponse(Shape, frozen=True, kw_only=True):
 
     key_id: str
     permissions: list[PermissionDecision]
+    aliases: list[str] | None = None
+    """All aliases of the key, if one of the allowed actions can destroy it."""
 
 
 class EventResource(Shape, frozen=True, kw_only=True):

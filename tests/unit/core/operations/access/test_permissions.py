@@ -73,3 +73,10 @@ def test_permissions_on_keys_of_other_accounts_cannot_be_checked(service, alice_
 def test_without_a_key_the_identity_policies_decide(alice_client):
     response = alice_client(CHECK_PERMISSIONS_OPERATION, actions=["kms:EnableKey", "kms:CreateAlias"])
     assert [permission.is_allowed for permission in response.permissions] == [True, False]
+
+
+def test_only_who_may_destroy_a_key_learns_its_aliases(service, alice_client, key_id):
+    service.call("CreateAlias", alias_name="alias/payroll", target_key_id=key_id)
+    actions = ["kms:DescribeKey", "kms:ScheduleKeyDeletion"]
+    assert alice_client(CHECK_PERMISSIONS_OPERATION, key_id=key_id, actions=actions).aliases is None
+    assert service.call(CHECK_PERMISSIONS_OPERATION, key_id=key_id, actions=actions).aliases == ["alias/payroll"]
