@@ -297,6 +297,14 @@ UNGUARDED_CREATOR_METRIC: Final = define_metric(
     "principal",
     "prefix",
 )
+WIDE_ERASER_METRIC: Final = define_metric(
+    "authentication service",
+    "gauge",
+    "keystead_wide_key_eraser",
+    "1 for each job erase of an earlier version, which also shreds keys that have a name outside its prefix",
+    "principal",
+    "prefix",
+)
 IDENTITY_SERVICE_HOSTNAMES_METRIC: Final = define_metric(
     "identity service",
     "gauge",

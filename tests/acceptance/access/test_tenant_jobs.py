@@ -13,6 +13,8 @@ from keystead.core.identities.principals import find_identity, put_identity
 from keystead.host.exit_status import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.unit.admin.iam.principal_shell import ACCOUNT
+from tests.unit.admin.provision.upgrade.test_erase_jobs import ERASER
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("tenant-jobs")]
 
@@ -61,3 +63,18 @@ def test_a_revoked_policy_is_quoted_so_that_it_can_be_given_again(run, tmp_path)
     assert run("principal put user/by-hand --policy creates.json").returncode == ExitStatus.DONE
     revoked = run("access revoke by-hand").stderr
     assert json.JSONDecoder().raw_decode(revoked, revoked.index("{"))[0] == policy
+
+
+def test_the_check_names_an_eraser_of_an_earlier_version_until_the_upgrade_is_finished(service, run):
+    def is_named() -> bool:
+        checked = run("status --check")
+        return "access grant arn:aws:iam::000000000000:role/earlier --key" in checked.stdout + checked.stderr
+
+    policies = tuple(text.replace(ACCOUNT, "000000000000") for text in ERASER.policies)
+    earlier = replace(ERASER, arn="arn:aws:iam::000000000000:role/earlier", policies=policies)
+    with lock_identity_store(service.data, "put") as credentials:
+        credentials.replace_identities(put_identity(credentials.identities, earlier))
+    wait_until(is_named)
+    assert "role/earlier now spares" in run("upgrade finish --yes").stderr
+    wait_until(lambda: not is_named())
+    assert json.loads(run("access list role/earlier --json").stdout)[0]["jobs"] == ["erase"]

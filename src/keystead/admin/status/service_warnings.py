@@ -8,6 +8,7 @@ from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.status.facts import HostFacts, read_values
 from keystead.admin.status.next_steps import suggest_log_or_start
+from keystead.client.access.principal_names import format_grant_command
 from keystead.core import metrics, module_metrics
 from keystead.core.certificate_expiry import find_expiring_certificates
 from keystead.core.clocks import MAX_HOST_SKEW_MS
@@ -231,20 +232,24 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> Itera
         what = "the authentication service cannot write its audit trail, so it refuses new sessions and user changes"
         yield Finding("identity-trail-failing", Severity.WARNING, what, _TRAIL_ADVICE)
     yield from kmip_status.find_client_warnings(report, now)
-    yield from _find_unguarded_creators(report)
+    yield from _find_unsafe_jobs(report)
 
 
-def _find_unguarded_creators(report: MonitoringReport) -> Iterator[Finding]:
+def _find_unsafe_jobs(report: MonitoringReport) -> Iterator[Finding]:
     for sample in report.samples:
         if sample.metric == metrics.UNGUARDED_CREATOR_METRIC.name:
             principal, prefix = sample.labels
-            options = ("--key", prefix.partition(":alias/")[2], "--region", prefix.split(":")[3], "--job", "create")
             what = f"{principal} can destroy the keys that it has created, because its job create has no Deny"
             step = (
                 "if it erases keys, first give the job erase to a separate principal. "
-                f"Then run: {format_command('access', 'grant', principal, *options)}"
+                f"Then run: {format_grant_command(principal, prefix, 'create')}"
             )
             yield Finding("key-creator-unguarded", Severity.WARNING, what, step)
+        elif sample.metric == metrics.WIDE_ERASER_METRIC.name:
+            principal, prefix = sample.labels
+            what = f"the job erase of {principal} also shreds keys that have a name outside its prefix"
+            step = f"grant it again: {format_grant_command(principal, prefix, 'erase')}"
+            yield Finding("key-eraser-too-wide", Severity.WARNING, what, step)
     yield from kmip_status.find_permission_warnings(report)
     for url, cause in list_issuer_key_download_failures(report.samples).items():
         what = f"cannot fetch the keys of the issuer {url}: {cause}"

@@ -66,3 +66,9 @@ def _format_actions(actions: Sequence[str], key: KeyFacts) -> str:
 def join_actions(actions: Sequence[str]) -> str:
     """Return actions without the prefix that most of them share."""
     return ", ".join(action.removeprefix("kms:") for action in actions)
+
+
+def format_grant_command(principal: str, prefix: str, job: str) -> str:
+    """Return the command that grants a job for a prefix, which is given as an alias ARN."""
+    options = ("--key", prefix.partition(":alias/")[2], "--region", prefix.split(":")[3], "--job", job)
+    return format_command("access", "grant", principal, *options)

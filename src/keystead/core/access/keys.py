@@ -38,6 +38,7 @@ _USES_BY_KEY_USAGE: Final = {
     "ENCAPSULATE_DECAPSULATE": ("kms:Encapsulate", "kms:Decapsulate"),
 }
 _TAG_PREFIX: Final = "aws:resourcetag/"
+ASSUMED_POLICY_NAME: Final = "assumed default key policy"
 
 
 class KeyFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,7 +68,7 @@ class KeyFacts(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def named_policy(self) -> NamedPolicy:
         """The assumed policy, under a name that says whether it was read."""
-        name = "key policy" if self.policy else "assumed default key policy"
+        name = "key policy" if self.policy else ASSUMED_POLICY_NAME
         return NamedPolicy(name, PolicyKind.KEY, self.assumed_policy)
 
     def list_signers(self) -> tuple[str, ...]:

@@ -72,8 +72,7 @@ class KeyAccessFinder:
     def __init__(self, key: KeyFacts, directory: CallerDirectory) -> None:
         self._key = key
         self._directory = directory
-        grantees = (parse_grant_principal(grant.grantee).identities for grant in key.grants or ())
-        named = find_policy_principals(key.assumed_policy).union(*grantees)
+        named = _find_named_principals(key)
         self._named_sessions = [name for name in named if ":assumed-role/" in name or name.count(":") == 1]
         self._for_roles, self._for_users = _Analyzer(key, KNOWN_OF_ROLES, {}), _Analyzer(key, KNOWN_OF_USERS, {})
         self.identities = directory.list_identities(named)
@@ -96,6 +95,11 @@ class KeyAccessFinder:
                 yield PrincipalAccess(arn, identity.account != self._key.account, delegating, permissions, role)
 
 
+def _find_named_principals(key: KeyFacts) -> frozenset[str]:
+    grantees = (parse_grant_principal(grant.grantee).identities for grant in key.grants or ())
+    return find_policy_principals(key.assumed_policy).union(*grantees)
+
+
 def _list_delegating_actions(key: KeyFacts) -> list[str]:
     """Return the actions with which a principal can give others access to a key's material."""
     actions = ["kms:PutKeyPolicy", "kms:CreateGrant"]
@@ -112,6 +116,15 @@ def judge_actions(
     analyzer = _Analyzer(key, KNOWN_OF_ROLES if identity.kind == "role" else KNOWN_OF_USERS, given)
     _, caller = next(directory.list_callers(identity, ()))
     return dict(analyzer.judge_actions(caller))
+
+
+def list_allowed_actions(
+    key: KeyFacts, directory: CallerDirectory, identity: Identity, given: Mapping[str, ConditionValue]
+) -> set[str]:
+    """Return the actions that may succeed for a principal or any of its sessions. ``given`` are request values."""
+    analyzer = _Analyzer(key, KNOWN_OF_ROLES if identity.kind == "role" else KNOWN_OF_USERS, given)
+    callers = directory.list_callers(identity, _find_named_principals(key))
+    return {action for _, caller in callers for found in analyzer.list_permissions(caller) for action in found.actions}
 
 
 class _Analyzer:

@@ -5,7 +5,7 @@ ordinary policies, which AWS IAM can manage.
 """
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Container, Mapping
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
@@ -29,6 +29,7 @@ _CONTEXT_CONDITION_PREFIX: Final = "kms:EncryptionContext:"
 _MAX_CONTEXT_NAME_CHARACTERS: Final = 256
 _MAX_PREFIX_CHARACTERS_IN_POLICY_NAME: Final = 64
 _NAME_OPERATOR: Final = "ForAnyValue:StringLike"
+_ALL_NAMES_OPERATOR: Final = "ForAllValues:StringLike"
 _NAME_CONDITION_KEY: Final = "kms:ResourceAliases"
 _NAMING_SID: Final = "NameNewKey"
 _POLICY_NAME_PREFIX: Final = "keystead-access-"
@@ -142,12 +143,29 @@ def list_other_policies(identity: Identity) -> list[str]:
     return [name for name in (*inline, *identity.managed) if name != GUARD_POLICY_NAME]
 
 
+def keep_guard(before: Identity, after: Identity) -> Identity:
+    """Return the changed principal with the guard of the job create, if it had that before."""
+    guard = before.inline_policies.get(GUARD_POLICY_NAME)
+    if guard is None or after.inline_policies.get(GUARD_POLICY_NAME) == guard:
+        return after
+    policies = {name: text for name, text in after.inline_policies.items() if text != guard}
+    policies[GUARD_POLICY_NAME] = guard
+    return replace(after, policies=tuple(policies.values()), policy_names=tuple(policies))
+
+
 def find_unguarded_prefix(identity: Identity) -> str:
     """Return a prefix for which a principal has the job create without its Deny, as earlier versions granted it."""
     # The search of the texts spares parsing the policies of every principal.
     if GUARD_POLICY_NAME in identity.policy_names or not any("kms:CreateKey" in text for text in identity.policies):
         return ""
     return next((scope.resource for scope, jobs in read_access(identity).items() if CREATE_JOB in jobs), "")
+
+
+def list_wide_erase_scopes(identity: Identity) -> list[Scope]:
+    """Return the scopes whose job erase also shreds keys with a name outside the prefix, as up to 0.12."""
+    candidates = {name: text for name, text in identity.inline_policies.items() if ERASE_ACTION in text}
+    parsed = (_parse_policy(name, text) for name, text in candidates.items() if _ALL_NAMES_OPERATOR not in text)
+    return [scope for scope, _ in filter(None, parsed) if is_prefix(scope.resource)]
 
 
 def build_naming_statement(creator: str, until: str) -> dict[str, Any]:
@@ -174,31 +192,35 @@ def omit_naming_statement(key_policy: str) -> str:
     return json.dumps({**document, "Statement": lasting})
 
 
-def replace_access(identity: Identity, access: Access) -> Identity:
+def replace_access(identity: Identity, access: Access, renewed: Container[Scope] = ()) -> Identity:
     """Return the principal with exactly these jobs, and with all of its other policies.
 
-    No policy name passes from one scope to another, because IAM changes policies one at a time.
+    No policy name passes from one scope to another, because IAM changes policies one at a time. A scope whose jobs
+    stay the same keeps its text unless it is ``renewed``, so a revocation needs no room or permission for it.
     """
     existing = identity.inline_policies
-    policies, names = {}, {}
+    parsed = {name: _parse_policy(name, text) for name, text in existing.items()}
+    stored = {found[0]: (name, found[1]) for name, found in parsed.items() if found}
+    policies = {}
     if any(CREATE_JOB in jobs for jobs in access.values()):
         policies[GUARD_POLICY_NAME] = _GUARD_POLICY  # first, so that the job is never stored without it
-    for name, text in existing.items():
-        if parsed := _parse_policy(name, text):
-            scope, _ = parsed
-            names[scope] = name
-        else:
-            policies[name] = text
+    policies |= {name: text for name, text in existing.items() if parsed[name] is None}
     for scope, jobs in access.items():
         if not jobs:
             continue
-        name = _POLICY_NAME_PREFIX + _format_policy_name(scope.resource)
-        if scope.context:
-            name += "-" + sha256(json.dumps(sorted(scope.context)).encode()).hex()[:8]
-        while name in policies or name in existing:  # edited by hand, or for a replica with the same key ID
-            name += "+"
-        policies[names.get(scope, name)] = _format_policy(scope, jobs)
+        name, stored_jobs = stored.get(scope) or (_choose_policy_name(scope, {*policies, *existing}), [])
+        is_unchanged = scope not in renewed and set(stored_jobs) == set(jobs)
+        policies[name] = existing[name] if is_unchanged else _format_policy(scope, jobs)
     return replace(identity, policies=tuple(policies.values()), policy_names=tuple(policies))
+
+
+def _choose_policy_name(scope: Scope, taken: Container[str]) -> str:
+    name = _POLICY_NAME_PREFIX + _format_policy_name(scope.resource)
+    if scope.context:
+        name += "-" + sha256(json.dumps(sorted(scope.context)).encode()).hex()[:8]
+    while name in taken:  # edited by hand, or for a replica with the same key ID
+        name += "+"
+    return name
 
 
 def _format_policy_name(resource: str) -> str:
@@ -208,8 +230,12 @@ def _format_policy_name(resource: str) -> str:
     return resource.rpartition("/")[2].replace(ALL_KEYS, "account")
 
 
-def _format_policy(scope: Scope, jobs: Collection[str]) -> str:
-    statements = [entry for job in ACTIONS_BY_JOB if job in jobs for entry in _build_statements(scope.resource, job)]
+def _format_policy(scope: Scope, jobs: Collection[str], *, has_wide_erase: bool = False) -> str:
+    statements = []
+    for job in filter(jobs.__contains__, ACTIONS_BY_JOB):
+        built = _build_statements(scope.resource, job)
+        is_limited = job == ERASE_JOB and is_prefix(scope.resource) and not has_wide_erase
+        statements += _require_all_names(*built) if is_limited else built
     if scope.context and statements:
         # An unescaped $ could start a policy variable.
         tests = {_CONTEXT_CONDITION_PREFIX + name: value.replace("$", "${$}") for name, value in sorted(scope.context)}
@@ -234,6 +260,18 @@ def _build_statements(resource: str, job: str) -> list[dict[str, Any]]:
     return [{**statement, "Resource": keys, "Condition": {_NAME_OPERATOR: {_NAME_CONDITION_KEY: arn.resource}}}]
 
 
+def _require_all_names(statement: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Limit a job that destroys to the keys that have no name outside its prefix. It can still describe the others."""
+    # ForAllValues alone would match every key without a name.
+    any_name = statement["Condition"]
+    all_names = {**any_name, _ALL_NAMES_OPERATOR: any_name[_NAME_OPERATOR]}
+    destroying = [action for action in statement["Action"] if action != "kms:DescribeKey"]
+    return [
+        {**statement, "Action": destroying, "Condition": all_names},
+        {"Effect": "Allow", "Action": "kms:DescribeKey", "Resource": statement["Resource"], "Condition": any_name},
+    ]
+
+
 def _format_sid(job: str) -> str:
     return job.title().replace("-", "")
 
@@ -255,4 +293,5 @@ def _parse_policy(name: str, text: str) -> tuple[Scope, list[str]] | None:
     scope = Scope(resource, frozenset(pairs))
     sids = [statement.get("Sid") for statement in statements]
     jobs = [job for job in ACTIONS_BY_JOB if _format_sid(job) in sids]
-    return (scope, jobs) if json.loads(_format_policy(scope, jobs)) == document else None
+    forms = (_format_policy(scope, jobs, has_wide_erase=is_wide) for is_wide in (False, True))
+    return (scope, jobs) if document in map(json.loads, forms) else None

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from keystead.core import metrics
 from keystead.core.common_metrics import Sample
-from keystead.core.identities.access_jobs import find_unguarded_prefix
+from keystead.core.identities.access_jobs import find_unguarded_prefix, list_wide_erase_scopes
 from keystead.core.identities.kmip_permissions import may_get_objects
 from keystead.core.identities.principals import AccessKey, Identities, Identity, add_access_key, put_identity
 from keystead.core.identities.revocations import add_revocation, revoke_old_sessions_on_reactivation
@@ -337,11 +337,13 @@ class CredentialStore(CredentialReader):
             yield metrics.KMIP_CERTIFICATE_EXPIRY_METRIC.sample(first.expires / 1000, arn)
             yield metrics.KMIP_CERTIFICATE_LIFETIME_METRIC.sample(read_der_validity(first.der).lifetime, arn)
 
-    def collect_creator_samples(self) -> Iterator[Sample]:
-        """Yield a sample for each principal whose job create lets it destroy the keys that it has created."""
+    def collect_job_samples(self) -> Iterator[Sample]:
+        """Yield a sample for each job create or erase that lets its holder destroy keys that it should not."""
         for identity in self._snapshot.index.stored.identities:
             if prefix := find_unguarded_prefix(identity):
                 yield metrics.UNGUARDED_CREATOR_METRIC.sample(1, identity.arn, prefix)
+            for scope in list_wide_erase_scopes(identity):
+                yield metrics.WIDE_ERASER_METRIC.sample(1, identity.arn, scope.resource)
 
     def check_kmip_permissions(self, now: int) -> dict[str, bool]:
         """Map the ARN of each KMIP client with a valid certificate to whether its policies may let it get objects."""

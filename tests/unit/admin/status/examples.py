@@ -270,6 +270,7 @@ def report_alarming_metrics() -> Iterator[Finding]:
         metrics.IDENTITY_STORE_BYTES_METRIC.sample(14 << 20),
         metrics.IDENTITY_TRAIL_FAILING_METRIC.sample(1),
         metrics.UNGUARDED_CREATOR_METRIC.sample(1, "user/shop", "arn:aws:kms:us-east-1:000000000000:alias/tenant/*"),
+        metrics.WIDE_ERASER_METRIC.sample(1, "user/eraser", "arn:aws:kms:us-east-1:000000000000:alias/tenant/*"),
         metrics.IDENTITY_STORE_ROLLBACKS_METRIC.sample(1),
         metrics.IDENTITY_STORE_UPGRADED_METRIC.sample(0),
         Sample(DOWNLOAD_FAILED_METRIC_NAME, ("URL", "REASON"), 1),

@@ -11,7 +11,7 @@ from keystead import errors
 from keystead.admin.backup.common.advice import format_setup_command
 from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
-from keystead.admin.provision.upgrade import host_survey, new_defaults
+from keystead.admin.provision.upgrade import erase_jobs, host_survey, new_defaults
 from keystead.admin.provision.upgrade.cluster_upgrade import examine_cluster
 from keystead.admin.provision.upgrade.forecast import FLOOR_VERSION, GUIDE, UpgradeFacts, forecast_backups, is_older
 from keystead.admin.provision.upgrade.report import ProcessReport, UpgradeReport, describe_upgrade
@@ -87,6 +87,7 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
     _prevent_rollback(report.level)
     _wait_until_format_level_is_written(report.level)
     new_defaults.replace_legacy_key(Path.cwd())
+    erase_jobs.limit_erase_jobs(Path.cwd())
     request_full_backup(Path())
     _print_finished(report, data, as_json=as_json)
     _advise_history_switches(data)
