@@ -99,12 +99,16 @@ def list_clients(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOpti
 
 @app.command("restore-policy")
 def restore_policy(
-    name: ClientArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
+    name: ClientArgument,
+    *,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before removing a Deny.")] = False,
+    data: DataOption = DEFAULT_DATA_DIRECTORY,
+    as_json: JsonOption = False,
 ) -> None:
     """Give a client the policy that add-client gave it, in place of its inline policy kmip."""
     from keystead.admin.kmip import clients
 
-    raise typer.Exit(clients.restore_policy(data, name, as_json=as_json))
+    raise typer.Exit(clients.restore_policy(data, name, yes=yes, as_json=as_json))
 
 
 @app.command("add-rsa-certificate")

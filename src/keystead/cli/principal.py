@@ -73,13 +73,14 @@ def put(  # noqa: PLR0913, options of a command
     longest: Annotated[
         int, typer.Option(metavar="SECONDS", help="Maximum session duration for callers who assume the role.")
     ] = DEFAULT_SESSION_SECONDS,
-    yes: Annotated[bool, typer.Option("--yes", help="Clear omitted settings without asking.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before removing anything.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Create a user, role or root user, or replace all of its settings except its access keys.
 
-    Asks before it clears a setting that you omit. To change individual settings, use update.
+    Asks before it clears a setting that you omit, or removes a Deny or a boundary. The Deny of the job create stays.
+    To change individual settings, use update.
     """
     from keystead.admin.iam.principals import PrincipalAttachments
     from keystead.admin.iam.update_principal import put_principal
@@ -105,6 +106,9 @@ def update(  # noqa: PLR0913, options of a command
     add_policy: Annotated[
         list[Path] | None, typer.Option(help="File with a policy to add to the others. Can be repeated.")
     ] = None,
+    remove_policy: Annotated[
+        list[str] | None, typer.Option(metavar="NAME", help="An inline policy to remove. Can be repeated.")
+    ] = None,
     boundary: Annotated[Path | None, typer.Option(help="File with a permissions boundary (JSON).")] = None,
     tag: Annotated[
         list[str] | None, typer.Option(metavar="KEY=VALUE", help="A tag to add or change. Can be repeated.")
@@ -123,15 +127,20 @@ def update(  # noqa: PLR0913, options of a command
         list[ClearablePrincipalSetting] | None,
         typer.Option(help="A setting to remove before the other options apply. Can be repeated."),
     ] = None,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before removing a Deny or a boundary.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
-    """Change the specified settings of a user, role or root user, and keep all others."""
+    """Change the specified settings of a user, role or root user, and keep all others.
+
+    Asks before it removes or replaces a Deny or a boundary. Only --remove-policy removes the Deny of the job create.
+    """
     from keystead.admin.iam.update_principal import PrincipalUpdate, update_principal
 
     options = PrincipalUpdate(
         policies=tuple(policy or ()),
         added_policies=tuple(add_policy or ()),
+        removed_policies=tuple(remove_policy or ()),
         boundary=boundary,
         tags=tuple(tag or ()),
         removed_tags=tuple(remove_tag or ()),
@@ -140,7 +149,7 @@ def update(  # noqa: PLR0913, options of a command
         max_session_seconds=longest,
         removed_fields=tuple(remove or ()),
     )
-    raise typer.Exit(update_principal(data, name, options, as_json=as_json))
+    raise typer.Exit(update_principal(data, name, options, as_json=as_json, confirmed=yes))
 
 
 @app.command("key")

@@ -83,7 +83,7 @@ def create_callers(random: Random, run, endpoint: str) -> list[Caller]:
         for file in ("policy", "boundary"):
             Path(file).write_text(format_policy([draw_statement(random) for _ in range(4)]))
         extras = random.choice(((), ("--tag", "team=red"), ("--tag", "team=blue", "--boundary", "boundary")))
-        run("principal", "put", arn, "--policy", "policy", *(() if arn.endswith(":root") else extras))
+        run("principal", "put", arn, "--yes", "--policy", "policy", *(() if arn.endswith(":root") else extras))
         if ":role/" not in arn:
             callers.append(Caller(arn, arn, connect("key", arn), ()))
             continue

@@ -11,6 +11,7 @@ from keystead import errors
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.iam import other_hosts
+from keystead.admin.iam.confirmed_change import confirm_losses
 from keystead.admin.iam.principals import (
     IdentityChange,
     find_shared_database,
@@ -18,7 +19,9 @@ from keystead.admin.iam.principals import (
     read_identity_store,
     translate_store_errors,
 )
+from keystead.core.identities.access_jobs import keep_guard
 from keystead.core.identities.differences import describe_differences
+from keystead.core.identities.lifted_limits import list_lifted_limits
 from keystead.core.identities.store import IdentityStore, SealingKeyPurpose
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.questions import require_yes
@@ -104,6 +107,7 @@ def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool
                 )
             _confirm_discarding(shared_generation - own_generation, has_users=bool(credentials.identities), yes=yes)
         before = credentials.current
+        older = _keep_guards(before, older)
         still_revoked = credentials.restore_old_version(older, shared_generation, HostClock().now())
         after = credentials.current
         generation = credentials.file.generation
@@ -176,9 +180,18 @@ def _list_undone_changes(present: IdentityStore, older: IdentityStore) -> list[s
 
 def _confirm_undoing(present: IdentityStore, older: IdentityStore, *, yes: bool) -> None:
     """Ask before principals lose later changes; raises ForbiddenError. Hold no lock, because revocations need it."""
-    if present.identities and not yes and (undone := _list_undone_changes(present, older)):
-        print_message("this undoes later changes of users, roles and access keys:", *undone)
-        require_yes("Undo them?", yes=yes)
+    if present.identities:
+        older = _keep_guards(present, older)
+        undone = _list_undone_changes(present, older)
+        heading = "this undoes later changes of users, roles and access keys"
+        confirm_losses(list_lifted_limits(present, older), undone, heading, yes=yes)
+
+
+def _keep_guards(present: IdentityStore, older: IdentityStore) -> IdentityStore:
+    """Return the older store with today's guards of the job create, because the keys that they protect stay too."""
+    current = {identity.unique_id: identity for identity in present.identities}
+    guarded = (keep_guard(current.get(identity.unique_id, identity), identity) for identity in older.identities)
+    return replace(older, identities=tuple(guarded))
 
 
 def _confirm_discarding(change_count: int, *, has_users: bool, yes: bool) -> None:

@@ -1,15 +1,16 @@
 """``keystead principal put``, which replaces all settings of a principal, and ``update``, which changes some."""
 
 from collections.abc import Callable, Iterator, Mapping
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
 from keystead import errors
+from keystead.admin.iam.confirmed_change import Replacement, replace_principal
 from keystead.admin.iam.principals import (
     IdentityChange,
     PrincipalAttachments,
@@ -22,6 +23,7 @@ from keystead.admin.iam.principals import (
 from keystead.client.access.principal_names import warn_of_similar_names
 from keystead.client.key_names import expand_key_name
 from keystead.core.identities import principals
+from keystead.core.identities.access_jobs import GUARD_POLICY_NAME, keep_guard
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.store import IdentityStore
 from keystead.core.identities.trust import prepare_trust_policy, render_trust_policy
@@ -31,7 +33,6 @@ from keystead.core.policy.enforceability import has_idle_allow_list
 from keystead.host import system
 from keystead.host.advice import format_command
 from keystead.host.arguments import parse_unique_pairs
-from keystead.host.questions import require_yes
 from keystead.host.terminal import ExitStatus, print_message
 from keystead.services.authentication.credentials import CredentialStore
 
@@ -54,6 +55,8 @@ class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
 
     policies: tuple[Path, ...] = ()
     added_policies: tuple[Path, ...] = ()
+    removed_policies: tuple[str, ...] = ()
+    """The names of inline policies."""
     boundary: Path | None = None
     tags: tuple[str, ...] = ()
     """Tags as ``KEY=VALUE``."""
@@ -64,23 +67,12 @@ class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
     removed_fields: tuple[str, ...] = ()
 
 
-class _Replacement(NamedTuple):
-    """What ``put`` would do to the store."""
-
-    stored: IdentityStore
-    before: Identity
-    """The same as ``after`` if the principal is new."""
-    after: Identity
-    identities: principals.Identities
-    """All identities afterwards."""
-
-
 def put_principal(
     data: Path, name: str, attachments: PrincipalAttachments, *, as_json: bool, confirmed: bool = False
 ) -> int:
     """Create a principal, or replace its settings, and print its ARN.
 
-    Ask before clearing a setting that the command omits, unless ``confirmed`` is set.
+    Ask before clearing a setting that the command omits, or lifting a limit, unless ``confirmed`` is set.
     """
     options = PrincipalUpdate(
         policies=attachments.policies,
@@ -91,72 +83,86 @@ def put_principal(
         max_session_seconds=attachments.max_session_seconds,
     )
     apply_options = _prepare_update(data, name, options)
-    accepted: list[str] = []
-    while True:
-        change = IdentityChange(data, "put")
-        with change.lock() as credentials:
-            plan = _plan_replacement(credentials, name, apply_options)
-            cleared = _list_cleared_settings(plan.before, plan.after)
-            if confirmed or set(cleared) <= set(accepted):
-                credentials.replace_identities(plan.identities)
-                break
-        # The lock is released while the user answers, so the next round checks that nothing else would be removed.
-        _confirm_clearing(name, plan.after.arn, cleared)
-        accepted = cleared
-    _print_replacement(plan, accepted, as_json=as_json)
-    return change.status if any(list_removals(plan.before, plan.after)) else ExitStatus.DONE
-
-
-def _plan_replacement(credentials: CredentialStore, name: str, apply_options: _OptionsApplier) -> _Replacement:
-    stored = credentials.current
-    arn = principals.expand_to_arn(credentials.identities, name)
-    prefix = principals.get_unique_id_prefix(arn)
-    unique_id = credentials.generate_id(prefix) if prefix else arn.split(":")[4]
-    after = apply_options(Identity(arn, unique_id, created=system.HostClock().now()), stored)
-    before = next((identity for identity in credentials.identities if identity.arn == arn), after)
-    return _Replacement(stored, before, after, principals.put_identity(credentials.identities, after))
-
-
-def _confirm_clearing(name: str, arn: str, cleared: list[str]) -> None:
-    print_message(f"this removes from {arn}:", *cleared)
-    updating = format_command("principal", "update", name)
-    require_yes("Remove these?", yes=False, otherwise=f"to change only some settings, use {updating}")
-
-
-def _print_replacement(plan: _Replacement, accepted: list[str], *, as_json: bool) -> None:
-    stored, before, after, identities = plan
-    _print_removals(after.arn, [line for line in list_removals(before, after) if line not in accepted])
+    change = IdentityChange(data, "put")
+    otherwise = f"to change only some settings, use {format_command('principal', 'update', name)}"
+    plan = partial(_plan_replacement, name, apply_options)
+    (before, after, cleared), stored = replace_principal(change, plan, yes=confirmed, otherwise=otherwise)
+    shown = () if confirmed else cleared
+    _print_removals(after.arn, [line for line in list_removals(before, after) if line not in shown])
     _explain_remaining_sessions(before, after)
+    _explain_kept_guard(after)
     for remark in warn_of_similar_names(stored.identities, after):
         print_message(remark.text)
     warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), stored.issuers)
-    print_identity(principals.find_identity(identities, after.arn), as_json=as_json)
+    print_identity(after, as_json=as_json)
+    return change.status if any(list_removals(before, after)) else ExitStatus.DONE
 
 
-def _list_cleared_settings(before: Identity, after: Identity) -> list[str]:
+def _plan_replacement(name: str, apply_options: _OptionsApplier, credentials: CredentialStore) -> Replacement:
+    arn = principals.expand_to_arn(credentials.identities, name)
+    prefix = principals.get_unique_id_prefix(arn)
+    unique_id = credentials.generate_id(prefix) if prefix else arn.split(":")[4]
+    given = apply_options(Identity(arn, unique_id, created=system.HostClock().now()), credentials.current)
+    before = next((identity for identity in credentials.identities if identity.arn == arn), given)
+    after = keep_guard(before, given)
+    return Replacement(before, after, _list_cleared_settings(before, after, has_policies=bool(given.policies)))
+
+
+def _list_cleared_settings(before: Identity, after: Identity, *, has_policies: bool) -> list[str]:
     """Describe what ``put`` removes only because the command omits it, as opposed to what it replaces."""
-    given = [field for field in ("policies", "tags", "boundary", "trust", "default_key") if getattr(after, field)]
+    given = [field for field in ("tags", "boundary", "trust", "default_key") if getattr(after, field)]
+    given += ["policies"] if has_policies else []
     if after.longest != principals.DEFAULT_MAX_SESSION_SECONDS or before.longest > after.longest:
         given.append("longest")  # the default counts as omitted only where it lifts a limit
     return list(list_removals(before, replace(after, **{field: getattr(before, field) for field in given})))
 
 
-def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json: bool) -> int:
-    """Update an existing principal, and print its ARN. Only the fields set in ``options`` change."""
+def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json: bool, confirmed: bool = False) -> int:
+    """Update an existing principal, and print its ARN. Only the fields set in ``options`` change.
+
+    Ask before lifting a limit, unless ``confirmed`` is set.
+    """
     if options == PrincipalUpdate():
         raise errors.UsageError("no changes were specified", "see keystead principal update --help")
     apply_options = _prepare_update(data, name, options)
-    change = IdentityChange(data, "update")
-    with change.lock() as credentials:
+
+    def plan(credentials: CredentialStore) -> Replacement:
         before = principals.find_identity(credentials.identities, name)
-        after = apply_options(before, credentials.current)
-        credentials.replace_identities(principals.put_identity(credentials.identities, after))
-        warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), credentials.current.issuers)
+        reduced = _remove_policies(before, options.removed_policies)
+        return Replacement(before, keep_guard(reduced, apply_options(reduced, credentials.current)))
+
+    change = IdentityChange(data, "update")
+    otherwise = "to keep the present policies, use --add-policy in place of --policy" if options.policies else ""
+    (before, after, _), stored = replace_principal(change, plan, yes=confirmed, otherwise=otherwise)
+    warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), stored.issuers)
     _print_removals(before.arn, list(list_removals(before, after)))
     _explain_remaining_sessions(before, after)
+    if options.policies or "policies" in options.removed_fields:
+        _explain_kept_guard(after)
     _report_unset_fields(before, options.removed_fields)
     print_identity(after, as_json=as_json)
     return change.status if any(list_removals(before, after)) else ExitStatus.DONE
+
+
+def _remove_policies(identity: Identity, names: tuple[str, ...]) -> Identity:
+    policies = identity.inline_policies
+    for name in names:
+        if name not in policies:
+            show = format_command("principal", "show", identity.arn)
+            raise errors.NotFoundError(f"{identity.arn} has no inline policy {name}", f"see {show}")
+    if not names:
+        return identity
+    kept = {name: text for name, text in policies.items() if name not in names}
+    return replace(identity, policies=tuple(kept.values()), policy_names=tuple(kept))
+
+
+def _explain_kept_guard(identity: Identity) -> None:
+    if GUARD_POLICY_NAME in identity.policy_names:
+        command = format_command("principal", "update", identity.arn, "--remove-policy", GUARD_POLICY_NAME)
+        print_message(
+            f"the policy {GUARD_POLICY_NAME} stays, so that {identity.arn} cannot destroy the keys that it has created",
+            f"it goes only by its name: {command}",
+        )
 
 
 def _explain_remaining_sessions(before: Identity, after: Identity) -> None:
@@ -229,6 +235,8 @@ def _prepare_update(data: Path, name: str, options: PrincipalUpdate) -> _Options
     given = {"default_key": default_key, "longest": options.max_session_seconds}
     fields |= {field: value for field, value in given.items() if value is not None}
 
+    warn_once = cache(print_message)  # the options are applied again after a question
+
     def apply_options(identity: Identity, stored: IdentityStore) -> Identity:
         identity = replace(identity, **fields)
         for text in added:
@@ -237,7 +245,7 @@ def _prepare_update(data: Path, name: str, options: PrincipalUpdate) -> _Options
         if trust is not None:
             identity = replace(identity, trust=_resolve_trust_policy(trust, identity.arn, stored))
             for problem in find_trust_problems(identity, stored.issuers):
-                print_message(f"warning: {options.trust}: {problem}")
+                warn_once(f"warning: {options.trust}: {problem}")
         return _change_tags(identity, tags, options.removed_tags)
 
     return apply_options
@@ -249,7 +257,8 @@ def _require_effective_limits(identity: Identity, stored: IdentityStore) -> None
     if identity.kind == "root" and has_idle_allow_list(identity.policies) and not has_idle_allow_list(before):
         raise errors.ForbiddenError(
             f"one policy of {identity.arn} would allow everything, so the Allows of the others would limit nothing",
-            "replace its policies with --policy, or leave out the Allow of *. "
+            "leave out the Allow of *. If a stored policy has it, save its Denies in a file, "
+            "and add --remove-policy NAME --add-policy FILE. "
             f"To see the present ones: {format_command('principal', 'show', identity.arn)}",
         )
 

@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.domain import files
+from keystead.admin.iam.confirmed_change import Replacement, replace_principal
 from keystead.admin.iam.principals import IdentityChange, lock_identity_store, read_identity_store
 from keystead.admin.iam.removal import read_removals
 from keystead.admin.kmip.rsa_certificate import read_rsa_certificate
@@ -137,14 +138,17 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
     return ExitStatus.DONE
 
 
-def restore_policy(data: Path, name: str, *, as_json: bool) -> int:
+def restore_policy(data: Path, name: str, *, yes: bool, as_json: bool) -> int:
     """Put the default policy for KMIP clients on an existing client; raises OperatorError."""
-    with lock_identity_store(data, "kmip-restore-policy") as credentials:
+
+    def plan(credentials: CredentialStore) -> Replacement:
         user = principals.find_identity(credentials.identities, _resolve_client(credentials.identities, name))
         if not user.certificates:
             raise NotFoundError(f"{user.arn} is not a KMIP client", f"use {format_command('kmip', 'add-client')}")
         policies = user.inline_policies | {KMIP_POLICY_NAME: IDENTITY_POLICY_FOR_KMIP_CLIENTS}
-        credentials.replace_identities(_put_policies(credentials.identities, user, policies))
+        return Replacement(user, replace(user, policies=tuple(policies.values()), policy_names=tuple(policies)))
+
+    (user, *_), _ = replace_principal(IdentityChange(data, "kmip-restore-policy"), plan, yes=yes)
     if as_json:
         print_json({"arn": user.arn, "policy": KMIP_POLICY_NAME})
     else:

@@ -71,7 +71,7 @@ def test_an_account_cannot_get_both_a_list_of_allowed_actions_and_an_allow_of_ev
     assert len(shell.run_for_json("show", "root")["policies"]) == 1
     for statement in (GUARDRAIL, ALLOW_ALL_STATEMENT | {"Action": "keystead:DescribeDomain"}):
         shell.run_for_json("update", "root", "--add-policy", write_policy(tmp_path / "effective", statement))
-    shell.run_for_json("update", "root", "--policy", second)
+    shell.run_for_json("update", "root", "--policy", second, "--yes")
     shell.run_for_json("put", "user/ada", "--policy", first, "--policy", second)
 
 
@@ -79,7 +79,8 @@ def test_an_account_cannot_get_both_a_list_of_allowed_actions_and_an_allow_of_ev
 def test_put_replaces_what_it_is_given_and_asks_only_about_the_rest(shell, tmp_path, omitted):
     def put(statement, word, omitted=None):
         file = write_policy(tmp_path / word, statement)
-        options = {"--policy": file, "--boundary": file, "--tag": f"{word}=1", "--default-key": word}
+        boundary = write_policy(tmp_path / "boundary", ALLOW_ALL_STATEMENT)
+        options = {"--policy": file, "--boundary": boundary, "--tag": f"{word}=1", "--default-key": word}
         given = [f"{name}={value}" for name, value in options.items() if name != omitted]
         return shell.run_for_exit_status("put", "user/ada", *given)
 
@@ -129,9 +130,9 @@ def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: P
         (("--add-policy", second), {"policies": [allowing, denying], "policy_names": ["policy-1", "policy-2"]}),
         (("--add-policy", second), {}),
         (("--policy", second), {"policies": [denying], "policy_names": ["policy-1"]}),
-        (("--remove", "boundary"), {"boundary": ""}),
+        (("--remove", "boundary", "--yes"), {"boundary": ""}),
         (("--remove", "boundary"), {}),
-        (("--remove", "policies", "--remove", "managed-policies"), {"policies": [], "policy_names": []}),
+        (("--remove", "policies", "--remove", "managed-policies", "--yes"), {"policies": [], "policy_names": []}),
     ):
         expected |= changes
         assert shell.run_for_json("update", "user/ada", *options) == expected == read_principal(shell, "user/ada")
@@ -143,6 +144,7 @@ def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: P
         ("root",),
         ("user/nobody", "--tag", "a=b"),
         ("root", "--remove-tag", "a"),
+        ("root", "--remove-policy", "missing"),
         ("root", "--default-key", "no key"),
     ],
 )

@@ -24,6 +24,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.host.config.schema import KmipConfiguration, ServedRegionConfiguration
 from keystead.host.config.toml_io import dump
+from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import AccountId
 from keystead.primitives import pinned_certificates
@@ -288,5 +289,7 @@ def test_restoring_the_policy_shows_the_narrower_one_that_it_replaces(capsys):
     root, user = store.identities
     narrower = '{"Statement":{"Effect":"Deny","Action":"kms:Decrypt","Resource":"*"}}'
     store.replace_identities((root, replace(user, policies=(narrower,))))
-    assert run_kmip_command("restore-policy", "nas") == 0
+    assert run_kmip_command("restore-policy", "nas") == ExitStatus.REFUSED
+    assert open_store().identities[1].policies == (narrower,)
+    assert run_kmip_command("restore-policy", "nas", "--yes") == 0
     assert narrower in capsys.readouterr().err
