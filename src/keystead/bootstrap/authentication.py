@@ -410,7 +410,7 @@ class _AuthenticationProcess:
             ),
             *(metrics.AUTHENTICATION_RESULTS_METRIC.sample(count, verdict) for verdict, count in verdicts.items()),
             *self._credentials.collect_certificate_samples(),
-            *self._credentials.collect_creator_samples(),
+            *self._credentials.collect_job_samples(),
             *(
                 metrics.KMIP_CLIENT_PERMITTED_METRIC.sample(is_permitted, arn)
                 for arn, is_permitted in self._credentials.check_kmip_permissions(self._clock.now()).items()

@@ -198,6 +198,7 @@ def revoke(  # noqa: PLR0913, options of a command
     """Revoke access to keys. Without --key, --job or --context, end all Allows, credentials and sessions.
 
     Denies and the permissions boundary stay. Exits with 6 if it sees access remain, or another host lacks the change.
+    With --key, --job or --context, it exits with 0 only if it has shown that the access they name has ended.
     """
     from keystead.client.access.jobs import AccessOptions, revoke_access
 

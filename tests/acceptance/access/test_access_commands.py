@@ -90,7 +90,7 @@ def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str
     for missing in ("mistyped", "11111111-1111-4111-8111-111111111111"):
         run(f"access revoke {user} --key {missing}", ExitStatus.NOT_FOUND)
     assert "nothing for arn:" in run(f"access revoke {user} --key other-{key}")
-    assert "nothing for sign" in run(f"access revoke {user} --job decrypt --job sign")
+    assert "nothing for sign" in run(f"access revoke {user} --job decrypt --job sign", ExitStatus.WAITING)
     wait_until(lambda: "plans" not in run(decrypt, None))
     run(f"access revoke {user}")
     wait_until(lambda: "UnrecognizedClient" in run(decrypt, None))
@@ -366,7 +366,7 @@ def test_access_to_a_prefix_follows_the_name_until_it_is_revoked(run, key: str, 
     run(f"access grant {user} --key {gone}")
     run(f"key shred {gone} --yes")
     assert gone not in run(f"access list {user} --key {user}/*")
-    run(f"access revoke {user} --key {gone}", ExitStatus.WAITING)  # its names, which the prefix may cover, are unknown
+    run(f"access revoke {user} --key {gone}")
     assert f"user/{user}" in run(f"access who {user}/acme")
     assert f"user/{user}" in run(f"access who {user}/*", ExitStatus.WAITING)
     assert f"user/{user}" not in run("access who other/*", ExitStatus.WAITING)
@@ -448,6 +448,12 @@ def test_the_job_erase_shreds_the_keys_of_its_prefix_and_does_nothing_else(run, 
     run(f"key shred {key} --yes --profile {eraser}", ExitStatus.REFUSED)
     run(f"key shred {user}/own --yes --profile {user}", ExitStatus.REFUSED)
     assert eraser in run(f"access who {user}/own")
+    run(f"key name {user}/administered {user}/second")
+    question = run(f"key shred {user}/second --profile {eraser}", ExitStatus.REFUSED)
+    assert f"It has 2 names: {user}/administered, {user}/second." in question
+    assert f"Its only name is {user}/own." in run(f"key delete {user}/own", ExitStatus.REFUSED)
+    run(f"key name {key} {user}/shared")
+    assert "names all have its prefix" in run(f"key shred {user}/shared --yes --profile {eraser}", ExitStatus.REFUSED)
     for name in ("own", "signing", "administered"):
         run(f"key shred {user}/{name} --yes --profile {eraser}")
     run(f"access revoke {user}")
@@ -486,7 +492,7 @@ def test_a_refused_name_leaves_no_usable_key(run, user: str) -> None:
 
 def test_revoking_a_prefix_says_what_remains(run, user: str) -> None:
     run(f"access grant {user} --key {user}/* --job create --job encrypt")
-    mistyped = run(f"access revoke {user} --key {user}*")
+    mistyped = run(f"access revoke {user} --key {user}s/*", ExitStatus.WAITING)
     assert "nothing for" in mistyped
     assert f"{user}/*" in mistyped.partition("these jobs remain:")[2]
     said = run(f"access revoke {user} --job create")
@@ -597,8 +603,7 @@ def test_the_job_reencrypt_is_granted_only_by_name(run, key: str, user: str, wil
     assert f"user/{user}" in run(f"access who {key}")
     run(f"access grant {user} --key {key}{wildcard} --job decrypt")
     assert "can reveal data" in run(f"access revoke {user} --job decrypt")
-    verdict = "other access may remain" if wildcard else "no jobs remain"
-    assert verdict in run(f"access revoke {user} --job reencrypt")
+    assert "no jobs remain" in run(f"access revoke {user} --job reencrypt")
     assert json.loads(run(f"access list {user} --json")) == []
 
 
@@ -666,7 +671,8 @@ def test_contexts_are_granted_listed_and_revoked_one_by_one(run, key: str, user:
 
     wait_until(lambda: may_encrypt(unusual))
     assert not may_encrypt(f"{user}*=\u6771")
-    assert "nothing for any key with the context tenant=other" in run(f"access revoke {user} --context tenant=other")
+    mistyped = run(f"access revoke {user} --context tenant=other", ExitStatus.WAITING)
+    assert "nothing for any key with the context tenant=other" in mistyped
     revoked = json.loads(run(f"access revoke {user} --context tenant=acme --json"))
     assert list(revoked["revoked"].values()) == [["encrypt"]]
     assert (revoked["contexts"], revoked["deleted_access_keys"]) == ([{"tenant": "acme"}], [])

@@ -229,7 +229,7 @@ def test_missing_permissions_are_never_taken_for_success(run, name, become):
     become("iam:GetAccessKeyLastUsed", "kms:GetKeyPolicy")
     run(grant)
     assert "last use unknown" in run(f"access list {name} --iam")
-    assert "could not read the key policy" in run(f"access revoke {name} --job encrypt --iam")
+    assert "could not read the key policy" in run(f"access revoke {name} --job encrypt --iam", ExitStatus.WAITING)
     become("iam:GetUserPolicy")
     run(grant, ExitStatus.REFUSED)
     run(f"access list {name} --iam", ExitStatus.WAITING)
@@ -250,18 +250,37 @@ def test_a_grant_says_that_the_key_policy_blocks_it(run, name, kms, way):
     assert "Decrypt, Encrypt, GenerateDataKey: no key policy or grant allows it" in cause
 
 
-def test_a_revocation_names_a_role_that_keeps_the_access_or_says_that_it_cannot_know(run, name, iam):
+def test_a_revocation_names_a_role_that_keeps_the_access_or_says_that_it_cannot_know(run, name, iam, become):
     user = run(f"access grant user/{name} --key {name} --json")["principal"]
     trust = build_policy({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": user}})
     wait_until(lambda: name in run("access list --iam"))
     iam.request("CreateRole", RoleName=name, AssumeRolePolicyDocument=trust)
     run(f"access grant role/{name} --key {name}")
-    remotely = run(f"access revoke user/{name} --key {name} --iam")
-    assert "other access may remain" in remotely.splitlines()[1]
+    wait_until(lambda: run(f"access list role/{name} --iam --json"))
+    assert f"through role/{name}" in run(f"access revoke user/{name} --key {name} --iam", ExitStatus.WAITING)
+    become("iam:ListRoles")
+    remotely = run(f"access revoke user/{name} --key {name} --iam", ExitStatus.WAITING)
+    assert "other access may remain" in remotely
     assert "Not checked: the roles that it can assume" in remotely
     on_host = run(f"access revoke user/{name} --key {name}", ExitStatus.WAITING)
     assert f"through role/{name}" in on_host.partition("warning: ")[2]
     assert f"can be assumed by user/{name}" in run(remotely.partition("On the host, see keystead ")[2].splitlines()[0])
+
+
+@pytest.mark.parametrize("way", ["", "--iam"])
+def test_the_revocation_of_a_prefix_searches_the_grants_of_its_keys(run, name, kms, way):
+    user = run(f"access grant user/{name} --key '{name}/*' --key {name} --json {way}")["principal"]
+    _, key = (run(f"key create {name}/{tenant} --json")["arn"] for tenant in ("a", "b"))
+    wait_until(lambda: name in run("access list --iam"))
+    grant = kms.request("CreateGrant", KeyId=key, GranteePrincipal=user, Operations=["Decrypt"])["GrantId"]
+    revoke = f"access revoke {name} --key '{name}/*' {way}"
+    assert grant in run(revoke, ExitStatus.WAITING)
+    kms.request("RevokeGrant", KeyId=key, GrantId=grant)
+    run(revoke)
+    assert "there is no key mistyped" in run(
+        f"access revoke {name} --key mistyped --key {name} {way}", ExitStatus.WAITING
+    )
+    wait_until(lambda: run(f"access list {name} --json") == [])
 
 
 @pytest.mark.parametrize("way", ["", "--iam"])

@@ -1,6 +1,6 @@
 """Lets the access commands read and write the identity store of this host."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -9,7 +9,8 @@ from keystead.admin.iam.principals import IdentityChange, read_access_key_usage,
 from keystead.admin.iam.profile_trust import collect_certificates
 from keystead.admin.iam.stored_policies import PolicySearch, is_mentioned
 from keystead.client.access.access_key_usage import AccessKeyUsage
-from keystead.client.access.store import Change, Outcome, Part
+from keystead.client.access.key_search import search_through_front_end
+from keystead.client.access.store import Change, KeySearch, Outcome, Part
 from keystead.client.profile_file import Profile
 from keystead.core.access.administrators import list_unique_ids
 from keystead.core.access.callers import CallerDirectory
@@ -52,21 +53,38 @@ class HostStore:
         """Return all policies."""
         return CallerDirectory(read_identity_store(self._data), HostClock().now()), []
 
+    def read_reachable_callers(self, identity: Identity) -> tuple[CallerDirectory, list[str]]:
+        """Return all policies."""
+        return self.read_callers(identity)
+
     def read_managed_policies(self, _identity: Identity) -> Mapping[str, str]:
         """Return the default version of every managed policy."""
         return index_default_versions(read_identity_store(self._data).policies)
 
     def find_keys_that_name(self, identity: Identity) -> tuple[list[KeyFacts], list[str]]:
         """Search the repository of each region."""
+
+        def has_name(key: KeyFacts) -> bool:
+            if identity.unique_id in list_unique_ids(grant.grantee for grant in key.grants or ()):
+                return True
+            policy = key.assumed_policy
+            return is_mentioned(identity, policy) and is_mentioned(identity, omit_naming_statement(policy))
+
+        return self._search_repositories(has_name)
+
+    def search_keys(self, search: KeySearch) -> tuple[list[KeyFacts], list[str]]:
+        """Search the repository of each region. The authentication service's pod may not read that."""
+        if get_cluster_options():
+            return search_through_front_end(self.open_lookup, search)
+        return self._search_repositories(search.select)
+
+    def _search_repositories(self, select: Callable[[KeyFacts], bool]) -> tuple[list[KeyFacts], list[str]]:
         keys = []
 
         def collect(key: KeyFacts, grants: tuple[KeyGrant, ...]) -> Iterator[str]:
-            grantees = list_unique_ids(grant.grantee for grant in grants)
-            is_named = is_mentioned(identity, key.assumed_policy)
-            if (
-                is_named and is_mentioned(identity, omit_naming_statement(key.assumed_policy))
-            ) or identity.unique_id in grantees:
-                keys.append(replace(key, grants=tuple(map(to_policy_grant, grants))))
+            key = replace(key, policy=key.assumed_policy, grants=tuple(map(to_policy_grant, grants)))
+            if select(key):
+                keys.append(key)
                 yield key.arn
 
         search = PolicySearch(collect)

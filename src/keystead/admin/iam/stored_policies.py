@@ -1,6 +1,6 @@
 """Searches key policies in the repository, because the API shows nobody a policy that shuts everyone out.
 
-No module has verified these rows, so they only ever lead to advice.
+No module has verified these rows, so they only ever lead to advice and to an exit status, never to a change.
 """
 
 import asyncio

@@ -3,12 +3,13 @@
 from collections.abc import Iterable, Iterator, Mapping
 from fnmatch import fnmatchcase
 from functools import cache
+from typing import Final
 
 import msgspec
 
 from keystead import errors
 from keystead.client.access.key_facts import build_facts_of_prefix, fetch_key_facts
-from keystead.client.access.key_lookup import LookupOpener
+from keystead.client.access.key_lookup import LookupOpener, is_key_destroyed
 from keystead.client.access.principal_names import join_actions
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import OPERATIONS_BY_ACTION, KeyFacts
@@ -17,6 +18,9 @@ from keystead.core.access.roles import RoleChains
 from keystead.core.identities.access_jobs import ACTIONS_BY_JOB, ALL_KEYS, CREATE_JOB, Access, Scope, is_prefix
 from keystead.core.identities.principals import Identity
 from keystead.core.policy.condition_keys import group_by_condition_key
+
+DESTROYED: Final = ("the key: it no longer exists",)
+"""The unread parts of a key to which nobody has access any more."""
 
 
 class Surroundings(msgspec.Struct, frozen=True):
@@ -58,7 +62,7 @@ class RemainingAccess(msgspec.Struct, frozen=True):
 
 def is_single_key(resource: str) -> bool:
     """Return whether the resource of a scope is neither a prefix nor all keys."""
-    return resource != ALL_KEYS and not is_prefix(resource)
+    return resource != ALL_KEYS and ":alias/" not in resource
 
 
 def fetch_keys(open_lookup: LookupOpener, resources: Iterable[str], account: str, region: str) -> dict[str, KeyFacts]:
@@ -78,7 +82,8 @@ def fetch_keys(open_lookup: LookupOpener, resources: Iterable[str], account: str
                 keys[resource] = key = fetch_key_facts(open_lookup(key_account, key_region), resource)
                 outage = None if key.metadata else key.unread
             except errors.OperatorError as error:
-                keys[resource] = KeyFacts(arn=resource, unread=(f"the key: {error.problem}",))
+                is_gone = isinstance(error, errors.NotFoundError) and is_key_destroyed(open_lookup, resource)
+                keys[resource] = KeyFacts(arn=resource, unread=DESTROYED if is_gone else (f"the key: {error.problem}",))
     return keys
 
 
@@ -91,25 +96,10 @@ def find_remaining_access(identity: Identity, around: Surroundings) -> Remaining
     return RemainingAccess({arn: access for arn, access in found.items() if access}, roles, around.list_unknown())
 
 
-def is_still_allowed(identity: Identity, asked: Access, around: Surroundings) -> bool:
-    """Return whether a principal, or a role that it can assume, may still do these jobs. No jobs stand for all.
-
-    Reading a key's metadata does not count, because most jobs include it.
-    """
-    arns = {identity.arn, *RoleChains(around.directory).list_roles(identity.arn)}
-    callers = [entry for entry in around.directory.list_identities(()) if entry.arn in arns]
-    for scope, jobs in asked.items():
-        # A job on all keys has not survived in a job on a prefix.
-        key = around.keys.get(scope.resource) or KeyFacts(arn=f"arn:aws:kms:any:{identity.account}:key/any", aliases=())
-        key = build_facts_of_prefix(scope.resource) if is_prefix(scope.resource) else key
-        patterns = [action for job in jobs for action in ACTIONS_BY_JOB[job]] or ["*"]
-        context = group_by_condition_key("kms:encryptioncontext:", scope.context)
-        for caller in callers:
-            for action, verdict in judge_actions(key, around.directory, caller, context).items():
-                is_job = any(fnmatchcase(action, pattern) for pattern in patterns)
-                if is_job and isinstance(verdict, Permission) and OPERATIONS_BY_ACTION[action].effect != "reading":
-                    return True
-    return False
+def is_still_allowed(remaining: RemainingAccess) -> bool:
+    """Return whether any of the remaining access is more than reading a key's metadata."""
+    permissions = (entry for found in remaining.by_key.values() for access in found for entry in access.permissions)
+    return any(OPERATIONS_BY_ACTION[action].effect != "reading" for entry in permissions for action in entry.actions)
 
 
 def find_obstacles(identity: Identity, granted: Access, around: Surroundings) -> Iterator[Obstacle]:

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.key_lookup import KeyLookup
+from keystead.client.access.key_search import search_through_front_end
 from keystead.client.access.profiles import read_certificates
-from keystead.client.access.store import UNREAD_LIMITS, UNREAD_ROLES, Change, Outcome, Part
+from keystead.client.access.store import UNREAD_ACCOUNTS, UNREAD_LIMITS, UNREAD_ROLES, Change, KeySearch, Outcome, Part
 from keystead.client.connection import read_profile, require_configured_endpoint
 from keystead.client.iam_client import IamClient, verify_identity_endpoint
 from keystead.client.kms_client import KmsClient, build_credentials
@@ -22,6 +23,7 @@ from keystead.client.profile import suggest_setup
 from keystead.client.profile_file import Profile
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
+from keystead.core.access.roles import RoleChains
 from keystead.core.identities import principals
 from keystead.core.identities.iam_steps import IamStep, plan_iam_steps
 from keystead.core.identities.last_used import LastUse
@@ -84,10 +86,50 @@ class IamStore:
 
     def read_callers(self, identity: Identity) -> tuple[CallerDirectory, list[str]]:
         """Return only the inline policies. They are not read again, because another host may lag by a second."""
-        stored = IdentityStore((self._root, replace(identity, managed=())))
         unlisted = ["managed policies"] if self.list_unread("managed policies") else []
         left_out = [*identity.managed, *unlisted, UNREAD_ROLES, UNREAD_LIMITS]
-        return CallerDirectory(stored, HostClock().now()), left_out
+        return self._build_directory([identity]), left_out
+
+    def read_reachable_callers(self, identity: Identity) -> tuple[CallerDirectory, list[str]]:
+        """Also read the managed policies, and the roles of the account that the principal can assume."""
+        known = set(self._unread)
+        left_out = [unread.what for unread in self.list_unread("managed policies")]
+        callers = {identity.arn: identity}
+        try:
+            callers[identity.arn] = self._inline_managed_policies(identity)
+            self._add_reachable_roles(callers, identity.arn)
+        except errors.ServiceError, errors.OperatorError:  # must not look like a failed revocation
+            left_out.append(UNREAD_ROLES)
+        left_out += (unread.what for unread in self._unread if unread not in known)
+        return self._build_directory(callers.values()), [*left_out, UNREAD_ACCOUNTS, UNREAD_LIMITS]
+
+    def _add_reachable_roles(self, callers: dict[str, Identity], arn: str) -> None:
+        entries = {entry["Arn"]: entry for entry in self._iam.list_all("ListRoles", "Roles")}
+        roles = {role: _build_bare_identity(entry) for role, entry in entries.items()}
+        # The policies of a role can lead to further roles.
+        while reached := set(RoleChains(self._build_directory((roles | callers).values())).list_roles(arn)) - set(
+            callers
+        ):
+            for role in sorted(reached):
+                callers[role] = self._inline_managed_policies(self._read_identity(entries[role]))
+
+    def _inline_managed_policies(self, identity: Identity) -> Identity:
+        policies = {**identity.inline_policies, **self.read_managed_policies(identity)}
+        return replace(identity, policies=tuple(policies.values()), policy_names=tuple(policies))
+
+    def _build_directory(self, identities: Iterable[Identity]) -> CallerDirectory:
+        stored = IdentityStore((self._root, *(replace(identity, managed=()) for identity in identities)))
+        return CallerDirectory(stored, HostClock().now())
+
+    def search_keys(self, search: KeySearch) -> tuple[list[KeyFacts], list[str]]:
+        """Read the keys as the caller, who sees only those of its own account."""
+
+        def open_own_lookup(account: str, region: str) -> KeyLookup:
+            if account != self._root.account:
+                raise errors.ForbiddenError(f"the account {account} is not yours", "run the command on the host")
+            return self.open_lookup(account, region)
+
+        return search_through_front_end(open_own_lookup, search)
 
     def read_managed_policies(self, identity: Identity) -> Mapping[str, str]:
         """Return the default version of each managed policy that the caller may read."""
@@ -97,7 +139,9 @@ class IamStore:
                 version = self._iam.request("GetPolicy", PolicyArn=arn)["Policy"]["DefaultVersionId"]
                 found = self._iam.request("GetPolicyVersion", PolicyArn=arn, VersionId=version)["PolicyVersion"]
             except errors.ServiceError as error:  # must not prevent the rest of a revocation
-                self._unread[Unread(f"{arn} stays attached: {error}", _PERMISSION_ADVICE)] = "managed policies"
+                self._unread[Unread(f"{arn} stays attached, and was not read: {error}", _PERMISSION_ADVICE)] = (
+                    "managed policies"
+                )
             else:
                 texts[arn] = unquote(found["Document"])
         return texts
@@ -258,9 +302,7 @@ class IamStore:
                     raise
 
     def _read_identity(self, entry: Mapping[str, Any]) -> Identity:
-        tags = {tag["Key"]: tag["Value"] or "" for tag in entry.get("Tags", ())}
-        trust = unquote(entry.get("AssumeRolePolicyDocument", ""))
-        identity = Identity(entry["Arn"], entry.get("UserId") or entry["RoleId"], tags=tags, trust=trust)
+        identity = _build_bare_identity(entry)
         noun, owner = identity.kind.title(), _name_principal(identity)
         policies = {}
         with self._note_denial("inline policies", f"the inline policies of {identity.arn}"):
@@ -290,6 +332,13 @@ class IamStore:
                 self._unread[Unread(f"you may not read {what}", _PERMISSION_ADVICE)] = part
             elif error.code != "NoSuchEntity":  # it was deleted after it had been listed
                 raise
+
+
+def _build_bare_identity(entry: Mapping[str, Any]) -> Identity:
+    """Return a user or role without the parts that need requests of their own."""
+    tags = {tag["Key"]: tag["Value"] or "" for tag in entry.get("Tags", ())}
+    trust = unquote(entry.get("AssumeRolePolicyDocument", ""))
+    return Identity(entry["Arn"], entry.get("UserId") or entry["RoleId"], tags=tags, trust=trust)
 
 
 def _name_principal(identity: Identity) -> dict[str, str]:

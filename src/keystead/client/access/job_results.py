@@ -14,15 +14,18 @@ from keystead.client.access.effects import (
     is_single_key,
     is_still_allowed,
 )
+from keystead.client.access.named_access import Evidence
 from keystead.client.access.principal_names import format_permissions, format_principal
-from keystead.client.access.store import UNREAD_LIMITS, UNREAD_ROLES, Outcome
-from keystead.core.access.keys import KeyFacts
+from keystead.client.access.store import UNREAD_ACCOUNTS, UNREAD_LIMITS, UNREAD_REGIONS, UNREAD_ROLES, Outcome
+from keystead.core.access.keys import ASSUMED_POLICY_NAME, KeyFacts
+from keystead.core.access.permissions import PrincipalAccess
 from keystead.core.identities import access_jobs
 from keystead.core.identities.access_jobs import ALL_KEYS, Access, ContextPairs, Scope, is_prefix
 from keystead.core.identities.ended_access import keep_denials
 from keystead.core.identities.iam_steps import EMPTY_TRUST_POLICY
 from keystead.core.identities.principals import Identity
 from keystead.core.keys.kmip import KMIP_POLICY_NAME
+from keystead.errors import OperatorError
 from keystead.host.advice import format_command
 from keystead.host.arguments import format_pair
 from keystead.host.exit_status import ExitStatus
@@ -60,6 +63,8 @@ class Revocation(msgspec.Struct, frozen=True, kw_only=True):
     kept: Access
     coverage: Coverage
     """The jobs and access keys that could not be read, and so were not revoked."""
+    unresolved: Mapping[str, OperatorError] = {}
+    """Those of ``keys`` that could not be looked up."""
 
     @property
     def is_total(self) -> bool:
@@ -119,9 +124,12 @@ def describe_earlier_holder(existing: Identity, granted: Access) -> Iterator[Rem
 
 
 def describe_revocation(
-    revocation: Revocation, around: Surroundings, names: Mapping[str, str], notes: Iterable[Remark]
+    revocation: Revocation, around: Surroundings, names: Mapping[str, str], notes: Iterable[Remark], evidence: Evidence
 ) -> Result:
-    """Say what was revoked, and what access remains. ``names`` has the names of keys."""
+    """Say what was revoked, and what access remains. ``names`` has the names of keys.
+
+    ``evidence`` is empty for a total revocation.
+    """
     identity, coverage = revocation.outcome.before, revocation.coverage
     deleted = [key.id for key in identity.keys] if revocation.is_total else []
     remaining = find_remaining_access(identity, around)
@@ -129,7 +137,10 @@ def describe_revocation(
     gaps = list(_list_gaps(revocation, around))
     caveat = _summarize_remaining(revocation, remaining, is_uncertain=bool(warnings or gaps))
     remarks = list(_describe_revoked(revocation, deleted, names))
-    status = ExitStatus.WAITING if _does_access_remain(revocation, remaining, around, names) else coverage.status
+    doubts = [] if revocation.is_total else list(_list_doubts(revocation, around, evidence))
+    is_trusted = bool(remaining.roles) or _may_keep_certificates(revocation)
+    is_open = is_trusted or is_still_allowed(remaining) if revocation.is_total else bool(doubts)
+    status = ExitStatus.WAITING if is_open else coverage.status
     if revocation.kept:
         remarks.append(Remark("these jobs remain:", format_access(revocation.kept, names)))
     elif not (coverage.unread or caveat):
@@ -137,6 +148,8 @@ def describe_revocation(
     if caveat:
         remarks.append(_add_gaps(caveat, gaps, around))
     remarks += _describe_remaining(identity, remaining, around.keys, names)
+    if doubts:
+        remarks.append(_explain_doubts(revocation, doubts))
     open_sessions = ""
     if revocation.outcome.has_ended_sessions:
         remarks.append(
@@ -148,7 +161,7 @@ def describe_revocation(
         remarks.append(Remark(f"not ended: {open_sessions}; to end them, run on the host: {command}"))
     report: dict[str, object] = {"principal": identity.arn, "installation": revocation.outcome.installation}
     report |= {**_build_json("revoked", revocation.revoked), "deleted_access_keys": deleted}
-    report["also_removed"] = _list_other_removals(revocation)
+    report |= {"also_removed": _list_other_removals(revocation), "doubts": doubts}
     return Result(
         report={**report, "sessions_not_ended": open_sessions, "coverage": coverage, "remaining_access": remaining},
         remarks=[*remarks, *warnings, *_explain_reencrypt_job(revocation.kept), *notes],
@@ -156,21 +169,40 @@ def describe_revocation(
     )
 
 
-def _does_access_remain(
-    revocation: Revocation, remaining: RemainingAccess, around: Surroundings, names: Mapping[str, str]
-) -> bool:
-    """Return whether the principal is seen to keep some of the access that the command was asked to end."""
-    if revocation.is_total:
-        everything: Access = {Scope(arn): () for arn in around.keys}
-        is_trusted = bool(remaining.roles) or _may_keep_certificates(revocation)
-        return is_trusted or is_still_allowed(revocation.after, everything, around)
-    prefixes = [key.partition(":alias/")[2].removesuffix("*") for key in revocation.keys if is_prefix(key)]
-    for scope, jobs in revocation.kept.items():
-        has_prefix = scope.resource in names and names[scope.resource].startswith(tuple(prefixes))
-        if has_prefix and not revocation.context and not set(jobs).isdisjoint(revocation.jobs or jobs):
-            return True
-    asked: Access = {Scope(key, revocation.context): revocation.jobs for key in revocation.keys}
-    return is_still_allowed(revocation.after, asked or revocation.revoked, around)
+def _list_doubts(revocation: Revocation, around: Surroundings, evidence: Evidence) -> Iterator[str]:
+    """Yield each reason why the access that a partial revocation names is not shown to have ended."""
+    if evidence.allowed:
+        yield "some of it is still allowed"
+    yield from (f"{error.problem}; {error.next_step}" for error in revocation.unresolved.values())
+    for arn in revocation.keys:
+        key = around.keys.get(arn)
+        if key and is_single_key(arn) and (key.policy is None or key.grants is None):
+            yield f"the policy and grants of {arn} could not be read"
+    if set(around.left_out) - {UNREAD_LIMITS, UNREAD_ACCOUNTS, UNREAD_REGIONS}:
+        yield "not everything could be checked"
+    if revocation.kept:
+        for selector in _list_doubtful_selectors(revocation, evidence):
+            yield f"{selector} matches no job, so it may be mistyped"
+
+
+def _list_doubtful_selectors(revocation: Revocation, evidence: Evidence) -> Iterator[str]:
+    """Yield the selectors that match no job, unless an existing key shows that their access had ended before."""
+    revoked = revocation.revoked
+    matched = {name for scope, jobs in revoked.items() for name in (scope.resource, *jobs)}
+    for key in revocation.keys:
+        if key not in matched and key not in evidence.denied and key not in revocation.unresolved:
+            yield f"--key {key}"
+    if not evidence.denied:
+        yield from (f"--job {job}" for job in revocation.jobs if job not in matched)
+    # Every key is denied for a mistyped context.
+    if revocation.context and not (any(scope.context for scope in revoked) or evidence.is_denied_in_any_context):
+        yield " ".join(f"--context {format_pair(name, value)}" for name, value in sorted(revocation.context))
+
+
+def _explain_doubts(revocation: Revocation, doubts: Sequence[str]) -> Remark:
+    listing, ending = (format_command("access", verb, revocation.after.arn) for verb in ("list", "revoke"))
+    steps = (f"to see the jobs that you can select: {listing}", f"to end all of its access: {ending}")
+    return Remark("warning: the access that you named is not shown to have ended:", [*doubts, *steps])
 
 
 def _may_keep_certificates(revocation: Revocation) -> bool:
@@ -213,8 +245,6 @@ def _list_gaps(revocation: Revocation, around: Surroundings) -> Iterator[str]:
     """Yield what was not checked, apart from the parts of single keys."""
     outcome = revocation.outcome
     yield from (part for part in around.left_out if part != UNREAD_LIMITS)
-    if not revocation.is_total and not all(is_single_key(scope.resource) for scope in revocation.revoked):
-        yield "the policies and grants of other keys"
     if not outcome.has_asked_other_hosts:
         yield "whether every host has the change"
 
@@ -224,7 +254,7 @@ def _add_gaps(caveat: str, gaps: Sequence[str], around: Surroundings) -> Remark:
     if gaps:
         caveat += f". Not checked: {'; '.join(gaps)}"
     if gaps or unread_parts:
-        caveat += f". On the host, see {format_who_command(list(around.keys))}"
+        caveat += f". On the host, see {format_who_command(list(filter(is_single_key, around.keys)))}"
     return Remark(caveat, unread_parts)
 
 
@@ -236,9 +266,14 @@ def _describe_remaining(
             who = format_principal(access.principal, identity.account)
             if access.role in remaining.roles:
                 who += ", which it can assume,"
-            yield Remark(
-                f"{who} still has access to {format_resource(arn, names)}:", format_permissions(access, keys[arn])
-            )
+            lines = format_permissions(access, keys[arn]) if is_single_key(arn) else _list_own_sources(access)
+            yield Remark(f"{who} still has access to {format_resource(arn, names)}:", lines)
+
+
+def _list_own_sources(access: PrincipalAccess) -> list[str]:
+    """Name the statements that allow a stand-in for many keys, apart from those of its assumed key policy."""
+    sources = dict.fromkeys(source for permission in access.permissions for source in permission.allowed_by)
+    return [f"allowed by {source}" for source in sources if not source.startswith(ASSUMED_POLICY_NAME)]
 
 
 def _describe_revoked(revocation: Revocation, deleted: Sequence[str], names: Mapping[str, str]) -> Iterator[Remark]:
@@ -330,7 +365,7 @@ def format_jobs(jobs: Iterable[str], context: Iterable[tuple[str, str]]) -> str:
 
 def format_resource(resource: str, names: Mapping[str, str]) -> str:
     """Return the keys of a scope in words."""
-    if is_prefix(resource):
+    if ":alias/" in resource:
         return f"keys named {resource.partition(':alias/')[2]} in {resource.split(':')[3]}"
     if name := names.get(resource):
         return f"{name} ({resource})"

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from functools import partial
-from itertools import filterfalse, permutations, product
+from itertools import permutations, product
 from pathlib import Path
 from typing import Final
 
@@ -10,12 +10,14 @@ import msgspec
 
 from keystead import errors
 from keystead.client.access import job_results
-from keystead.client.access.effects import Surroundings, fetch_keys, is_single_key
+from keystead.client.access.effects import DESTROYED, Surroundings, fetch_keys, is_single_key
 from keystead.client.access.job_results import format_access, format_jobs, format_resource
 from keystead.client.access.key_lookup import KeyLookup, fetch_alias_arns, fetch_key_names
+from keystead.client.access.named_access import Evidence, NamedAccess, NamedAccessCheck
 from keystead.client.access.principal_names import find_principal, format_principal, warn_of_similar_names
 from keystead.client.access.profiles import build_json_of_files, explain_profile, issue_profile, write_profile
 from keystead.client.access.store import AccessStore, Change
+from keystead.core.access.keys import KeyFacts
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import (
     ACCOUNT_JOBS,
@@ -141,7 +143,7 @@ def _add_jobs(granted: access_jobs.Access, identity: Identity) -> Identity:
     access = access_jobs.read_access(identity)
     for scope, jobs in granted.items():
         access.setdefault(scope, []).extend(jobs)
-    identity = access_jobs.replace_access(identity, access)
+    identity = access_jobs.replace_access(identity, access, renewed=granted)
     if identity.total_policy_bytes > principals.MAX_TOTAL_POLICY_BYTES:
         raise errors.ForbiddenError(
             f"the policies of {identity.arn} have no room for {len(access)} keys or contexts, so nothing was granted",
@@ -233,9 +235,7 @@ def revoke_access(store: AccessStore, name: str, options: AccessOptions, context
     identities = store.read_identities(name)
     identity = find_principal(identities, _expand_principal(identities, name))
     lookup = store.open_lookup(identity.account)
-    wanted = [_resolve_key(key, lookup) for key in options.keys]
-    for key in set(filterfalse(is_prefix, wanted)) - {scope.resource for scope in access_jobs.read_access(identity)}:
-        lookup.describe(key, may_be_held=True)  # a mistyped ID must not pass for access that is already revoked
+    wanted, unresolved = _resolve_revoked_keys(options, identity, lookup)
     usage = store.read_usage(identity.keys)
     revokes_all = not (wanted or options.jobs or context)
     decide = partial(_remove_jobs, wanted, options.jobs, context)
@@ -258,16 +258,61 @@ def revoke_access(store: AccessStore, name: str, options: AccessOptions, context
         after=decide(identity),
         revoked=revoked,
         kept=kept,
+        unresolved=unresolved,
         coverage=Coverage("revoked access", (), unread),
     )
-    resources = sorted({*wanted, *(scope.resource for scope in revoked)})
-    names = fetch_key_names(store.open_lookup, (*resources, *(scope.resource for scope in kept)))
-    around = _read_surroundings(store, revocation.after, filter(is_single_key, resources), lookup.region)
+    resources = sorted({*wanted, *(scope.resource for scope in revoked)} - unresolved.keys())
+    read = fetch_keys(store.open_lookup, filter(is_single_key, resources), identity.account, lookup.region)
+    keys = {arn: key for arn, key in read.items() if key.unread != DESTROYED}
     if revokes_all:
+        directory, left_out = store.read_callers(revocation.after)
         naming, unsearched = store.find_keys_that_name(identity)
-        keys = {key.arn: key for key in naming} | dict(around.keys)
-        around = Surroundings(around.directory, [*around.left_out, *unsearched], keys)
-    return job_results.describe_revocation(revocation, around, names, notes)
+        around = Surroundings(directory, [*left_out, *unsearched], {key.arn: key for key in naming} | keys)
+        evidence = Evidence()
+    else:
+        regions = {lookup.region, *(resource.split(":")[3] for resource in resources if resource != ALL_KEYS)}
+        around, evidence = _check_named_access(store, revocation, keys, regions)
+    named = (*resources, *filter(is_single_key, evidence.allowed), *(scope.resource for scope in kept))
+    return job_results.describe_revocation(
+        revocation, around, fetch_key_names(store.open_lookup, named), notes, evidence
+    )
+
+
+def _resolve_revoked_keys(
+    options: AccessOptions, identity: Identity, lookup: KeyLookup
+) -> tuple[list[str], dict[str, errors.OperatorError]]:
+    """Return the resource of each ``--key``, and the errors of those that stay as they were typed.
+
+    One mistyped key must not keep the other selectors from taking effect. If there are none, its error is raised.
+    """
+    granted = {scope.resource for scope in access_jobs.read_access(identity)}
+    wanted = []
+    unresolved: dict[str, errors.OperatorError] = {}
+    for key in options.keys:
+        try:
+            resource = _resolve_key(key, lookup)
+            if not is_prefix(resource) and resource not in granted:
+                lookup.describe(resource, may_be_held=True)  # a mistyped ID must not pass for revoked access
+        except (errors.NotFoundError, errors.ForbiddenError, errors.UnreachableError) as error:
+            resource, unresolved[key] = key, error
+        wanted.append(resource)
+    if unresolved and unresolved.keys() == set(wanted) and set(options.jobs).isdisjoint(ACCOUNT_JOBS):
+        raise next(iter(unresolved.values()))
+    return wanted, unresolved
+
+
+def _check_named_access(
+    store: AccessStore, revocation: job_results.Revocation, keys: dict[str, KeyFacts], regions: Iterable[str]
+) -> tuple[Surroundings, Evidence]:
+    directory, left_out = store.read_reachable_callers(revocation.after)
+    named = NamedAccess(revocation.keys, revocation.jobs, revocation.context)
+    check = NamedAccessCheck(named, revocation.after, directory, regions)
+    selected, unsearched = store.search_keys(check) if check.searched else ([], [])
+    # A destroyed key loses its names, but keeps its policy.
+    nameless = [key.arn for key in selected if not key.aliases and key.metadata is None]
+    reread = fetch_keys(store.open_lookup, nameless, revocation.after.account, "")
+    evidence = check.evaluate(keys, (key for key in selected if reread.get(key.arn, key).unread != DESTROYED))
+    return Surroundings(directory, [*left_out, *unsearched], {**evidence.allowed, **keys}), evidence
 
 
 def _remove_jobs(keys: list[str], jobs: tuple[str, ...], context: ContextPairs, identity: Identity) -> Identity:

@@ -148,6 +148,14 @@ def fetch_alias_arns(open_lookup: LookupOpener, keys: Iterable[str], named: Cont
     return aliases
 
 
+def is_key_destroyed(open_lookup: LookupOpener, arn: str) -> bool:
+    """Return whether the service says that a key is gone."""
+    region, account = arn.split(":")[3:5]
+    with suppress(errors.OperatorError):
+        return _is_destroyed(open_lookup(account, region).client, arn)
+    return False
+
+
 def _is_destroyed(client: KmsClient, key: str) -> bool:
     """Whether a key is gone. A held key is not, and would come back with its aliases."""
     try:

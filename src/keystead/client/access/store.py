@@ -19,6 +19,23 @@ Part: TypeAlias = Literal["inline policies", "managed policies", "access keys"]
 UNREAD_ROLES: Final = "the roles that it can assume"
 UNREAD_LIMITS: Final = "any permissions boundary or service control policy"
 """IAM shows a caller neither of these two in full. The second can only take access away."""
+UNREAD_ACCOUNTS: Final = "the roles of other accounts"
+UNREAD_REGIONS: Final = "the keys of other accounts, and of regions in which it had no job"
+"""No caller can ever read these two, so they are only named."""
+
+
+class KeySearch(Protocol):
+    """Chooses among the stored keys."""
+
+    searched: list[str]
+    """Alias ARNs that end in ``*``. With ``covers_all_keys``, they only name the known regions."""
+    covers_all_keys: bool
+
+    def covers(self, key: KeyFacts) -> bool:
+        """Return whether the policy and the grants of a key with this ARN and these names are needed."""
+
+    def select(self, key: KeyFacts) -> bool:
+        """Return whether a key is wanted."""
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
@@ -70,6 +87,12 @@ class AccessStore(Protocol):
 
     def read_callers(self, identity: Identity) -> tuple[CallerDirectory, list[str]]:
         """Return the policies of a principal that was just changed, and of the roles, with what is left out."""
+
+    def read_reachable_callers(self, identity: Identity) -> tuple[CallerDirectory, list[str]]:
+        """Like ``read_callers``, but read all that could give the principal access, even if that takes requests."""
+
+    def search_keys(self, search: KeySearch) -> tuple[list[KeyFacts], list[str]]:
+        """Return the selected keys, and what was not searched. This raises no error."""
 
     def read_managed_policies(self, identity: Identity) -> Mapping[str, str]:
         """Return the documents of those of a principal's managed policies that can be read, by ARN."""

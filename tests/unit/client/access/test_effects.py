@@ -7,11 +7,12 @@ import pytest
 
 from keystead.client.access.effects import Surroundings, fetch_keys
 from keystead.client.access.job_results import Revocation, StoredGrant, describe_grant, describe_revocation
+from keystead.client.access.named_access import Evidence
 from keystead.client.access.store import UNREAD_LIMITS, UNREAD_ROLES, Outcome
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.access.roles import RoleChains
-from keystead.core.identities.access_jobs import ALL_KEYS, Scope, replace_access
+from keystead.core.identities.access_jobs import Scope, replace_access
 from keystead.core.identities.principals import AccessKey, Identity
 from keystead.core.identities.store import IdentityStore
 from keystead.core.policy.grants import Grant
@@ -73,7 +74,7 @@ def revoke(key, *roles, user=USER, keys=(KEY,), revoked=DECRYPT, is_remote=False
         coverage=Coverage(""),
     )
     around = surround(key, user, *roles, left_out=(UNREAD_ROLES, UNREAD_LIMITS) if is_remote else ())
-    return list_lines(describe_revocation(revocation, around, {}, ()))
+    return list_lines(describe_revocation(revocation, around, {}, (), Evidence()))
 
 
 @pytest.mark.parametrize("context", [frozenset(), frozenset({("Tenant", "acme")})])
@@ -88,7 +89,7 @@ def test_a_remote_grant_names_only_the_unread_policies_that_it_knows_of():
 
 
 def test_a_remote_revocation_says_apart_what_was_removed_and_what_was_not_checked():
-    removed, limits = revoke(build_key(), is_remote=True)
+    removed, limits, *_ = revoke(build_key(), is_remote=True)
     assert removed == f"revoked from {USER.arn} at {PLACE}: decrypt on {KEY}"
     assert limits.startswith(f"other access may remain. Not checked: {UNREAD_ROLES}; whether every host has the change")
 
@@ -162,11 +163,6 @@ def test_a_key_policy_that_names_the_user_is_in_the_verdict():
 
 def test_roles_are_named_if_the_revocation_is_about_all_keys():
     assert "can still assume role/app" in revoke(build_key(), build_role("app", USER.unique_id), keys=())[-1]
-
-
-def test_a_former_admin_may_keep_access_through_keys_that_were_not_read():
-    lines = revoke(build_key(), keys=(), revoked={Scope(ALL_KEYS): ["admin"]})
-    assert lines[-1].startswith("other access may remain. Not checked: the policies and grants of other keys")
 
 
 def test_an_identity_provider_is_among_those_who_can_assume_a_role():
