@@ -13,8 +13,7 @@ from keystead.core.identities.principals import find_identity, put_identity
 from keystead.host.exit_status import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
-from tests.unit.admin.iam.principal_shell import ACCOUNT
-from tests.unit.admin.provision.upgrade.test_erase_jobs import ERASER
+from tests.unit.client.access.examples import build_eraser_of_0_12
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("tenant-jobs")]
 
@@ -70,8 +69,7 @@ def test_the_check_names_an_eraser_of_an_earlier_version_until_the_upgrade_is_fi
         checked = run("status --check")
         return "access grant arn:aws:iam::000000000000:role/earlier --key" in checked.stdout + checked.stderr
 
-    policies = tuple(text.replace(ACCOUNT, "000000000000") for text in ERASER.policies)
-    earlier = replace(ERASER, arn="arn:aws:iam::000000000000:role/earlier", policies=policies)
+    earlier = build_eraser_of_0_12("000000000000")
     with lock_identity_store(service.data, "put") as credentials:
         credentials.replace_identities(put_identity(credentials.identities, earlier))
     wait_until(is_named)

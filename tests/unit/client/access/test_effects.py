@@ -1,7 +1,5 @@
 """``access grant`` and ``revoke`` say what the principal can do afterwards."""
 
-import json
-
 import msgspec
 import pytest
 
@@ -10,43 +8,18 @@ from keystead.client.access.job_results import Revocation, StoredGrant, describe
 from keystead.client.access.named_access import Evidence
 from keystead.client.access.store import UNREAD_LIMITS, UNREAD_ROLES, Outcome
 from keystead.core.access.callers import CallerDirectory
-from keystead.core.access.keys import KeyFacts
 from keystead.core.access.roles import RoleChains
 from keystead.core.identities.access_jobs import Scope, replace_access
-from keystead.core.identities.principals import AccessKey, Identity
+from keystead.core.identities.principals import AccessKey
 from keystead.core.identities.store import IdentityStore
 from keystead.core.policy.grants import Grant
-from keystead.core.protocols.aws_json.shapes import KeyMetadata
 from keystead.errors import NotFoundError
 from keystead.output.coverage import Coverage
+from tests.unit.client.access.examples import ACCOUNT, KEY, ROOT, USER, build_key, build_role, policy, statement
 
-ACCOUNT = "111122223333"
-KEY = f"arn:aws:kms:us-east-1:{ACCOUNT}:key/1234abcd-12ab-34cd-56ef-1234567890ab"
-ROOT = Identity(f"arn:aws:iam::{ACCOUNT}:root", ACCOUNT)
-USER = Identity(f"arn:aws:iam::{ACCOUNT}:user/ada", "AIDA0123456789ABCDEFG")
 DECRYPT = {Scope(KEY): ["decrypt"]}
 PLACE = "https://keys.example"
 replace = msgspec.structs.replace
-
-
-def statement(effect, action, **more):
-    return {"Effect": effect, "Action": action, "Resource": "*", **more}
-
-
-def policy(*statements):
-    return json.dumps({"Version": "2012-10-17", "Statement": statements})
-
-
-def build_role(name, trusted, *statements, account=ACCOUNT, **more):
-    trust = policy({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"AWS": trusted}, **more})
-    policies = (policy(*statements),) if statements else ()
-    return Identity(f"arn:aws:iam::{account}:role/{name}", f"AROA{name.upper():0>17}", policies, trust=trust)
-
-
-def build_key(*statements, state="Enabled", grants=()):
-    described = {"KeyId": "1", "KeyUsage": "ENCRYPT_DECRYPT", "KeySpec": "SYMMETRIC_DEFAULT", "KeyState": state}
-    text = policy(statement("Allow", "kms:*", Principal={"AWS": ACCOUNT}), *statements)
-    return KeyFacts(arn=KEY, metadata=msgspec.convert(described, KeyMetadata), policy=text, grants=grants, tags={})
 
 
 def surround(key, *identities, root=ROOT, left_out=()):

@@ -14,7 +14,7 @@ from keystead.core.identities.store import IdentityStore
 from keystead.core.policy.grants import Grant
 from keystead.host.exit_status import ExitStatus
 from keystead.output.coverage import Coverage
-from tests.unit.client.access.test_effects import ACCOUNT, KEY, ROOT, USER, build_key, build_role, policy, statement
+from tests.unit.client.access.examples import ACCOUNT, KEY, ROOT, USER, build_key, build_role, policy, statement
 
 ACME = frozenset({("tenant", "acme")})
 NAMES = f"arn:aws:kms:us-east-1:{ACCOUNT}:alias/"

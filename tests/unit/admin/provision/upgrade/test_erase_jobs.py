@@ -1,6 +1,5 @@
 """The job erase spares a key with a name outside its prefix, also where 0.12 has granted it."""
 
-import json
 import shlex
 
 import pytest
@@ -17,24 +16,13 @@ from keystead.core.identities.principals import MAX_TOTAL_POLICY_BYTES, Identity
 from keystead.host.endpoint import Endpoint, write_endpoint_file
 from keystead.host.exit_status import ExitStatus
 from tests.unit.admin.iam.principal_shell import ACCOUNT, data
+from tests.unit.client.access.examples import build_eraser_of_0_12
 
 __all__ = ["data"]
 
 PLACE = f"arn:aws:kms:us-east-1:{ACCOUNT}"
 SCOPE = access_jobs.Scope(f"{PLACE}:alias/tenant/*")
-STATEMENT_OF_0_12 = {
-    "Sid": "Erase",
-    "Effect": "Allow",
-    "Action": ["keystead:ShredKey", "keystead:ShredAccountKey", "kms:DescribeKey"],
-    "Resource": f"{PLACE}:key/*",
-    "Condition": {"ForAnyValue:StringLike": {"kms:ResourceAliases": "alias/tenant/*"}},
-}
-ERASER = Identity(
-    f"arn:aws:iam::{ACCOUNT}:role/eraser",
-    "AROA" + "A" * 16,
-    (json.dumps({"Version": "2012-10-17", "Statement": [STATEMENT_OF_0_12]}),),
-    policy_names=("keystead-access-names-tenant.",),
-)
+ERASER = build_eraser_of_0_12(ACCOUNT)
 
 
 def store(data, eraser: Identity) -> None:
