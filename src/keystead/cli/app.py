@@ -16,6 +16,7 @@ from keystead.cli.help_layout import (
     show_flags_without_values,
 )
 from keystead.cli.ignored_options import parse_levels, refuse_ignored_options
+from keystead.cli.output_paths import refuse_misleading_outputs
 from keystead.cli.selection import check_installation, list_skipped_regions, read_selection, split_cluster_options
 from keystead.cli.top_level import COMMAND_GROUPS, app
 from keystead.errors import OperatorError, UsageError
@@ -124,6 +125,7 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
         commands = build_cli(*arguments[:1])
         _suggest_missing_group(commands, *arguments[:1])
         refuse_ignored_options(commands, arguments)
+        refuse_misleading_outputs(commands, arguments)
         if cluster:
             from keystead.cli.cluster import run_on_cluster
 

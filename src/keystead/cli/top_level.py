@@ -3,6 +3,7 @@
 This package declares only arguments and help texts; ``keystead.admin`` implements the commands.
 """
 
+import os
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -141,14 +142,15 @@ def serve_console_page(
 def install_boto3_service_model(
     *,
     directory: Annotated[
-        Path, typer.Option(metavar="DIRECTORY", help="Directory from which boto3 and the AWS CLI load service models.")
-    ] = Path("~/.aws/models"),
+        str, typer.Option(metavar="DIRECTORY", help="Directory from which boto3 and the AWS CLI load service models.")
+    ] = "~/.aws/models",
     as_json: JsonOption = False,
 ) -> None:
     """Add Keystead's extra operations, such as aws keystead encrypt-batch, to boto3 and the AWS CLI."""
     from keystead.client.client_model import write_model
 
-    raise typer.Exit(write_model(directory.expanduser(), as_json=as_json))
+    expanded = os.path.expanduser(directory)  # noqa: PTH111 - Path would also expand ./~
+    raise typer.Exit(write_model(Path(expanded), as_json=as_json))
 
 
 @app.command("status")

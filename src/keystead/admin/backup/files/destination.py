@@ -1,7 +1,6 @@
 """Checks where ``backup --to`` is to write, before anything is copied."""
 
 import fcntl
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -17,8 +16,6 @@ from keystead.host.waiting import poll
 from keystead.output.result import Dialog
 from keystead.primitives import presence
 
-_REMOTE_NAME_PATTERN: Final = re.compile(r"[^/]*:")
-"""A URL, or a file on another host as scp and rsync name it."""
 _MAX_RECOVERY_KEY_BYTES: Final = 16 * 1024
 _MAX_WAIT_SECONDS: Final = 600
 
@@ -36,12 +33,6 @@ def parse_destination(to: str, data: Path) -> Destination:
     if not to:
         raise UsageError("--to is empty", "name a directory or a file")
     path = Path(to).absolute()
-    if not presence.is_dir(path) and _REMOTE_NAME_PATTERN.match(to):
-        # The value is not repeated, because a URL may contain a password.
-        raise UsageError(
-            "--to names another host or a bucket, but a copy is written only to a local path",
-            "mount that storage, or move the copy there afterwards. For a local name with a colon, begin with ./",
-        )
     if presence.is_dir(path):
         require_target_directory(path, data)
         return Destination(path)
