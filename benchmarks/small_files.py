@@ -49,13 +49,13 @@ def measure(options: Options) -> list[Figure]:
         jobs = [
             Job(
                 f"encrypt {count:,} files",
-                (KEYSTEAD, "encrypt", "plain", "--key", "data", "--output-dir", "ours.enc"),
+                (KEYSTEAD, "encrypt", "plain/.", "--key", "data", "--output-dir", "ours.enc"),
                 [(*peer, *key, "--encrypt", "--input", "plain", "--output", "theirs.enc")],
                 "at most 0.5",
             ),
             Job(
                 f"decrypt {count:,} files",
-                (KEYSTEAD, "decrypt", "ours.enc", "--key", "data", "--output-dir", "ours"),
+                (KEYSTEAD, "decrypt", "ours.enc/.", "--key", "data", "--output-dir", "ours"),
                 [(*peer, *key, "--decrypt", "--input", "theirs.enc", "--output", "theirs")],
                 "at most 0.5",
             ),

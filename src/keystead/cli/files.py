@@ -26,11 +26,20 @@ OutputDirectoryOption = Annotated[
     typer.Option(metavar="DIRECTORY", help="Write one file for each input here. Several inputs need this."),
 ]
 PathsArgument = Annotated[list[str], typer.Argument(metavar="PATH...", help="Files, or directories to search.")]
-ForceOption = Annotated[bool, typer.Option("--force", help="Overwrite output files that exist.")]
+ForceOption = Annotated[
+    bool, typer.Option("--force", help="Replace outputs that exist. With several files, those that match stay.")
+]
+ExcludeOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="PATTERN",
+        help="Leave out the files and directories whose paths end like this, such as '*.log'. Can be repeated.",
+    ),
+]
 
 
 @add_connection_options
-def encrypt(
+def encrypt(  # noqa: PLR0913 - one for each option
     source: SourcesArgument = None,
     *,
     key: Annotated[
@@ -45,21 +54,27 @@ def encrypt(
         list[str] | None,
         typer.Option(metavar="NAME=VALUE", help="Encryption context: authenticated but not secret. Can be repeated."),
     ] = None,
+    exclude: ExcludeOption = None,
     force: ForceOption = False,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Encrypt files, directories or a pipe of any size, in the format of the AWS Encryption SDK.
 
-    With --output-dir, each output gets the suffix .enc. A repeated command keeps the outputs that match their inputs.
-    It exits with 6 if some files were not encrypted.
+    With --output-dir, each output gets the suffix .enc. A directory keeps its name, and DIRECTORY/. means its content.
+    A repeated command keeps the outputs that match their inputs. It exits with 6 if some files were not encrypted.
     """
     from keystead.client.file_trees import encrypt_files
     from keystead.client.files import FileOptions, encrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
     options = FileOptions(
-        output=_choose_output(output, output_dir), keys=key, context=pairs, force=force, as_json=as_json
+        output=_choose_output(output, output_dir),
+        keys=key,
+        context=pairs,
+        force=force,
+        as_json=as_json,
+        exclude=exclude or (),
     )
     if output_dir:
         raise typer.Exit(encrypt_files(connection, source or ["-"], options))
@@ -67,7 +82,7 @@ def encrypt(
 
 
 @add_connection_options
-def decrypt(
+def decrypt(  # noqa: PLR0913 - one for each option
     source: SourcesArgument = None,
     *,
     key: Annotated[
@@ -86,21 +101,27 @@ def decrypt(
         list[str] | None,
         typer.Option(metavar="NAME=VALUE", help="Fail unless the encryption context has this pair. Can be repeated."),
     ] = None,
+    exclude: ExcludeOption = None,
     force: ForceOption = False,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
     """Decrypt files, directories or a pipe that 'keystead encrypt' or an AWS Encryption SDK has encrypted.
 
-    With --output-dir, each output loses the suffix .enc. A repeated command keeps the outputs that match their inputs.
-    It exits with 6 if some files were not decrypted.
+    With --output-dir, each output loses the suffix .enc. A directory keeps its name, and DIRECTORY/. means its content.
+    A repeated command keeps the outputs that match their inputs. It exits with 6 if some files were not decrypted.
     """
     from keystead.client.file_trees import decrypt_files
     from keystead.client.files import FileOptions, decrypt_file
 
     pairs = parse_unique_pairs(context, "--context")
     options = FileOptions(
-        output=_choose_output(output, output_dir), keys=key or (), context=pairs, force=force, as_json=as_json
+        output=_choose_output(output, output_dir),
+        keys=key or (),
+        context=pairs,
+        force=force,
+        as_json=as_json,
+        exclude=exclude or (),
     )
     if output_dir:
         raise typer.Exit(decrypt_files(connection, source or ["-"], options))
@@ -128,7 +149,7 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     key: Annotated[
         list[str] | None,
         typer.Option(
-            "--key", "-k", metavar="KEY", help="Replace all keys of each file with this one. Can be repeated."
+            "--key", "-k", metavar="KEY", help="The new key of each file. Can be repeated, also for the keys that stay."
         ),
     ] = None,
     context: Annotated[
@@ -163,8 +184,12 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     ] = None,
     give_up_key: Annotated[
         list[str] | None,
-        typer.Option(metavar="PROVIDER/NAME", help="Let files lose this key, which is not a KMS key. Can be repeated."),
+        typer.Option(
+            metavar="KEY",
+            help="Let files with several keys lose this one: a name, ID, ARN or PROVIDER/NAME. Can be repeated.",
+        ),
     ] = None,
+    exclude: ExcludeOption = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
@@ -198,7 +223,7 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     )
     if both := sorted(changes.context.keys() & changes.removed_context):
         raise UsageError(f"{both[0]} would be both added to the context and removed", "omit one of the two")
-    raise typer.Exit(reencrypt_files(connection, files, changes, as_json=as_json))
+    raise typer.Exit(reencrypt_files(connection, files, changes, exclude=exclude or (), as_json=as_json))
 
 
 @add_connection_options
@@ -213,6 +238,7 @@ def inspect(
             "Exits with 6 if a file could not be checked.",
         ),
     ] = False,
+    exclude: ExcludeOption = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
@@ -224,4 +250,4 @@ def inspect(
     from keystead.client.windows import expand_wildcards
 
     run = list_outdated_files if outdated else inspect_files
-    raise typer.Exit(run(connection, expand_wildcards(files), as_json=as_json))
+    raise typer.Exit(run(connection, expand_wildcards(files), exclude or (), as_json=as_json))

@@ -20,6 +20,7 @@ NEEDED_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
     **{command: {"--audit-keep": ("--audit-archive",)} for command in ("init", "join")},
     **{command: dict.fromkeys(_SSH_OPTIONS, ("--via",)) for command in ("rotation", "shred finish")},
     "host trust": dict.fromkeys(_SSH_OPTIONS, ("hosts",)),
+    **{command: {"--exclude": ("--output-dir",)} for command in ("encrypt", "decrypt")},
     "inspect": dict.fromkeys(("--profile", "--region", "--data"), ("--outdated",)),
     "access retire": {"--ca-bundle": ("--iam",)},
 }

@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from keystead.cli.connection_options import add_connection_options
-from keystead.cli.files import ForceOption, PathsArgument
+from keystead.cli.files import ExcludeOption, ForceOption, PathsArgument
 from keystead.cli.options import JsonOption
 from keystead.errors import OperatorError, UsageError
 from keystead.host.advice import format_remote_command
@@ -34,6 +34,7 @@ def sign(
         str | None, typer.Option("--output", "-o", metavar="FILE", help="The signature.", show_default="FILE.sig")
     ] = None,
     algorithm: AlgorithmOption = None,
+    exclude: ExcludeOption = None,
     force: ForceOption = False,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
@@ -45,8 +46,8 @@ def sign(
     from keystead.client.many_files import find_single_file
     from keystead.client.signatures import SignatureOptions, sign_file, sign_files
 
-    options = SignatureOptions(key=key, algorithm=algorithm, force=force, as_json=as_json)
-    if (single := find_single_file(source)) is not None:
+    options = SignatureOptions(key=key, algorithm=algorithm, force=force, as_json=as_json, exclude=exclude or ())
+    if not exclude and (single := find_single_file(source)) is not None:
         raise typer.Exit(sign_file(connection, single, output, options))
     if output is not None:
         raise UsageError("--output names the signature of one file", "omit it: each signature goes beside its file")
@@ -65,6 +66,7 @@ def verify(
         str | None, typer.Option(metavar="FILE", help="The signature.", show_default="FILE.sig")
     ] = None,
     algorithm: AlgorithmOption = None,
+    exclude: ExcludeOption = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
 ) -> None:
@@ -75,7 +77,7 @@ def verify(
     from keystead.client.many_files import find_single_file
     from keystead.client.signatures import SignatureOptions, verify_file, verify_files
 
-    single = find_single_file(source)
+    single = None if exclude else find_single_file(source)
     with nullcontext() if single is None else _point_out_erasure_statement(single, signature):
         if (key is None) == (public_key is None) or (key is None and connection != ConnectionOptions()):
             raise UsageError(
@@ -83,7 +85,11 @@ def verify(
                 "give one of them; --profile, --region and --data need --key",
             )
         options = SignatureOptions(
-            key=key or public_key or "", is_offline=key is None, algorithm=algorithm, as_json=as_json
+            key=key or public_key or "",
+            is_offline=key is None,
+            algorithm=algorithm,
+            as_json=as_json,
+            exclude=exclude or (),
         )
         if single is not None:
             raise typer.Exit(verify_file(connection, single, signature, options))

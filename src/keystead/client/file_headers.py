@@ -9,9 +9,10 @@ import msgspec
 from keystead import errors
 from keystead.client import messages, streams
 from keystead.client.connection import connect
+from keystead.client.input_files import Exclusions, InputFile
 from keystead.client.key_names import ALIAS_PREFIX
 from keystead.client.kms_client import KmsClient
-from keystead.client.many_files import Batch, is_directory, print_skipped, walk_directory
+from keystead.client.many_files import REPEAT_ADVICE, print_skipped, search_paths
 from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import print_json, print_message, stream_lines
@@ -20,7 +21,7 @@ from keystead.output.printing import print_fields
 
 ENCRYPTED_SUFFIXES: Final = (".enc", ".encrypted")
 """That of ``keystead encrypt``, and that of the AWS Encryption CLI."""
-_SKIP_REASON: Final = "not encrypted, or damaged"
+PLAIN_FILE_REASON: Final = "not encrypted, or damaged"
 _MESSAGE_STARTS: Final = (b"\x01\x80", b"\x02\x04\x78", b"\x02\x05\x78", b"AYAB", b"AYAD", b"AgR4", b"AgV4")
 """How messages of the AWS Encryption SDK begin, in binary and in Base64."""
 
@@ -33,16 +34,14 @@ class FileSearch:
         self.small_ciphertexts: list[str] = []
         self.skipped: list[str] = []
         """The files in directories that have no valid header."""
-        self.failures: list[errors.OperatorError] = []
+        self.failures: dict[str, errors.OperatorError] = {}
 
-    def read(self, paths: Sequence[str]) -> None:
+    def read(self, paths: Sequence[str], exclude: Sequence[str]) -> None:
         """Read all that can be read; raises NotFoundError if there is nothing to read."""
-        for path in paths:
-            if is_directory(path):
-                for file in walk_directory(path, self.failures, []):
-                    self._read_file(file, is_named=False)
-            else:
-                self._read_file(path, is_named=True)
+        search = search_paths(paths, Exclusions(exclude))
+        self.failures |= {file.name: error for file, error in search.failures}
+        for file in search.files:
+            self._read_file(file.name, is_named=file.is_named)
         if not (self.headers or self.failures):  # as for a share that is not mounted
             raise errors.NotFoundError(f"there is no encrypted file in {', '.join(paths)}", "check the path")
 
@@ -50,14 +49,12 @@ class FileSearch:
         try:
             self.headers[file] = self._read_header(file)
         except errors.OperatorError as error:
-            self.failures.append(error)
+            self.failures[file] = error
         except errors.FormatError as error:
             if is_named or file.endswith(ENCRYPTED_SUFFIXES) or begins_like_message(file):
-                problem = f"cannot inspect {streams.describe_source(file)}: {error}"
-                self.failures.append(
-                    errors.OperatorError(
-                        problem, "name only encrypted files" if is_named else "restore it, or decode its Base64"
-                    )
+                self.failures[file] = errors.OperatorError(
+                    f"cannot inspect {streams.describe_source(file)}: {error}",
+                    "name only encrypted files" if is_named else "restore it, decode its Base64, or use --exclude",
                 )
             else:
                 self.skipped.append(file)
@@ -80,16 +77,11 @@ def begins_like_message(file: str) -> bool:
     return False
 
 
-def skip_unencrypted_files(batch: Batch) -> None:
-    """Leave out the files in directories that are not encrypted. Those that seem damaged stay, to be reported."""
-    batch.skip(lambda file: not file.is_named and _is_unencrypted(file.name), _SKIP_REASON)
-    batch.require_files("encrypted file")
-
-
-def _is_unencrypted(file: str) -> bool:
-    if file.endswith(ENCRYPTED_SUFFIXES) or begins_like_message(file):
+def is_plain_file(file: InputFile) -> bool:
+    """Return whether a file in a directory is not encrypted. One that seems damaged, or cannot be read, may be."""
+    if file.is_named or file.name.endswith(ENCRYPTED_SUFFIXES) or begins_like_message(file.name):
         return False
-    with suppress(errors.OperatorError), streams.open_source(file) as source:
+    with suppress(errors.OperatorError), streams.open_source(file.name) as source:
         return messages.read_small_ciphertext(source) is None
     return False
 
@@ -103,10 +95,12 @@ class OutdatedFiles(msgspec.Struct, frozen=True):
     coverage: Coverage
 
 
-def list_outdated_files(connection: ConnectionOptions, paths: Sequence[str], *, as_json: bool) -> int:
+def list_outdated_files(
+    connection: ConnectionOptions, paths: Sequence[str], exclude: Sequence[str], *, as_json: bool
+) -> int:
     """Print the files that are under an old version of a key; return WAITING if some may be missing."""
     search = FileSearch()
-    search.read(paths)
+    search.read(paths, exclude)
     with connect(connection) as client:
         newest = _fetch_versions(client, {arn for header in search.headers.values() for arn in header.key_versions})
     report = find_outdated_files(search, newest)
@@ -117,7 +111,7 @@ def list_outdated_files(connection: ConnectionOptions, paths: Sequence[str], *, 
         print_json(report)
     else:
         _print_paths(report.outdated)
-    print_skipped(report.skipped, _SKIP_REASON)
+    print_skipped(report.skipped, PLAIN_FILE_REASON)
     return report.coverage.report()
 
 
@@ -135,7 +129,7 @@ def _print_paths(paths: Sequence[str]) -> None:
 def find_outdated_files(search: FileSearch, newest: Mapping[str, int]) -> OutdatedFiles:
     """Compare each file with the current versions of its keys. What cannot be compared never counts as current."""
     outdated = set()
-    unread = [Unread(failure.problem, failure.next_step) for failure in search.failures]
+    unread = [Unread(failure.problem, failure.next_step) for failure in search.failures.values()]
     for file, header in search.headers.items():
         if not header.keys:
             providers = ", ".join(header.other_providers)
@@ -157,27 +151,33 @@ def find_outdated_files(search: FileSearch, newest: Mapping[str, int]) -> Outdat
     return OutdatedFiles(sorted(outdated), len(search.headers), search.skipped, coverage)
 
 
-def inspect_files(connection: ConnectionOptions, paths: Sequence[str], *, as_json: bool) -> int:
+def inspect_files(connection: ConnectionOptions, paths: Sequence[str], exclude: Sequence[str], *, as_json: bool) -> int:
     """Print the header of each file, even if others fail; raises the last OperatorError if all do."""
     search = FileSearch()
-    search.read(paths)
-    failures = search.failures
+    search.read(paths, exclude)
     for file in search.small_ciphertexts:
         print_message(f"{file} is a result of Encrypt, which does not record its context")
-    if search.headers:
-        _print_headers(connection, search.headers, as_json=as_json)
-    print_skipped(search.skipped, _SKIP_REASON)
-    if search.headers:
-        return report_unfinished([Unread(failure.problem, failure.next_step) for failure in failures])
-    for failure in failures[:-1]:
-        print_message(failure.problem, failure.next_step)
-    raise failures[-1]
-
-
-def _print_headers(connection: ConnectionOptions, headers: Mapping[str, messages.Header], *, as_json: bool) -> None:
     if as_json:
-        print_json([{"file": file, **msgspec.structs.asdict(header)} for file, header in headers.items()])
-        return
+        _print_json_entries(search)
+    elif search.headers:
+        _print_headers(connection, search.headers)
+    print_skipped(search.skipped, PLAIN_FILE_REASON)
+    failures = list(search.failures.values())
+    for failure in failures if search.headers else failures[:-1]:
+        print_message(failure.problem, failure.next_step)
+    if not search.headers:
+        raise failures[-1]
+    problem = f"{len(failures)} of {len(failures) + len(search.headers)} files were not inspected"
+    return report_unfinished([Unread(problem, REPEAT_ADVICE)] if failures else [])
+
+
+def _print_json_entries(search: FileSearch) -> None:
+    entries = [(file, header, "") for file, header in search.headers.items()]
+    entries += [(file, messages.Header([], [], {}), error.problem) for file, error in search.failures.items()]
+    print_json([{"file": file, **msgspec.structs.asdict(header), "error": error} for file, header, error in entries])
+
+
+def _print_headers(connection: ConnectionOptions, headers: Mapping[str, messages.Header]) -> None:
     names, newest = _fetch_names_and_versions(connection, {arn for header in headers.values() for arn in header.keys})
     for file, header in headers.items():
         print_fields(

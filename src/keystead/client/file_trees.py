@@ -1,191 +1,193 @@
 """``keystead encrypt`` and ``keystead decrypt`` with ``--output-dir``: one new file for each input."""
 
-import io
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
-from functools import partial
-from pathlib import Path
-from typing import Final
+from collections.abc import Iterator, Sequence
 
 from keystead import errors
 from keystead.client import files, messages, streams
 from keystead.client.connection import connect, explain_service_errors
-from keystead.client.file_headers import ENCRYPTED_SUFFIXES, begins_like_message, skip_unencrypted_files
+from keystead.client.file_headers import ENCRYPTED_SUFFIXES, begins_like_message, is_plain_file
+from keystead.client.input_files import InputFile, format_exclusion, is_directory
 from keystead.client.kms_client import KmsClient
-from keystead.client.many_files import OVERWRITE_ADVICE, REPEAT_ADVICE, Batch, FileResult, InputFile, is_below
+from keystead.client.many_files import OVERWRITE_ADVICE, REPEAT_ADVICE, SIGNATURE_SUFFIX, Batch, FileResult, is_fatal
+from keystead.client.output_directory import OutputDirectory
+from keystead.client.output_layout import Layout, Leftovers, refuse_old_layout
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.output_file import TEMPORARY_NAME, create_output_directory, create_output_file
-
-_SUFFIX: Final = ENCRYPTED_SUFFIXES[0]
-_TEMPORARY_NAMES: Final = TEMPORARY_NAME.format("*")
+from keystead.host.output_file import is_temporary_name
+from keystead.host.terminal import print_message
 
 
 def encrypt_files(connection: ConnectionOptions, paths: Sequence[str], options: files.FileOptions) -> int:
     """Encrypt each file into the directory ``options.output``, even if others fail."""
     files.require_unreserved_context(options.context)
     names = files.expand_key_names(options.keys)
-    batch = _search(paths, options.output)
+    layout = Layout(options.output, is_encrypted=True)
+    batch = _search(paths, options)
     batch.require_files("file")
-    batch.skip(partial(_is_earlier_output, batch, options.output), "encrypted files of the output directory")
-    outputs = _Outputs(batch, options, lambda name: name + _SUFFIX)
+    batch.skip(lambda file: _is_encrypted_output(layout, file), "encrypted files of the output directory")
+    refuse_old_layout(layout, batch.paths, batch.files)
+    outputs = OutputDirectory(batch, layout)
     with connect(connection) as client:
-        arns = _try_keys(client, names, options.context)
+        with files.explain_invalid_context():  # a key or context that cannot be used fails once, not for each file
+            arns = messages.try_keys(client, names, options.context)
+        comparison = _Comparison(client, arns, options)
 
         def encrypt(file: InputFile) -> tuple[str, FileResult]:
             keys = messages.DataKeyProvider(client, names, options.context)
             with file.open() as source, explain_service_errors(client):
-                if existing := outputs.find_existing(file):
-                    _require_encryption_of(source, existing, messages.DataKeyProvider(client, arns, {}), options)
-                    return "was already encrypted", FileResult(file.name, arns, existing.name)
-                output = outputs.write(file, source, messages.encrypt_stream(source, keys))
+                existing = outputs.find_existing(file)
+                if existing and comparison.is_encryption_of(source, existing):
+                    return "was already encrypted", FileResult(file.name, arns, outputs.keep(file))
+                output = outputs.write(file, source, messages.encrypt_stream(source, keys), replaces=bool(existing))
             return "is encrypted", FileResult(file.name, keys.key_arns, output)
 
         batch.run(encrypt)
+    _describe_outputs(batch, layout, outputs)
     return batch.conclude("encrypted", REPEAT_ADVICE, as_json=options.as_json)
 
 
 def decrypt_files(connection: ConnectionOptions, paths: Sequence[str], options: files.FileOptions) -> int:
     """Decrypt each file into the directory ``options.output``, even if others fail."""
     names = files.expand_key_names(options.keys)
-    batch = _search(paths, options.output)
-    skip_unencrypted_files(batch)
-    outputs = _Outputs(batch, options, _remove_suffix)
+    layout = Layout(options.output, is_encrypted=False)
+    batch = _search(paths, options)
+    plain_files = batch.skip(is_plain_file)
+    refuse_old_layout(layout, batch.paths, batch.files)
+    outputs = OutputDirectory(batch, layout)
+    _account_for_plain_files(batch, layout, plain_files)
     with connect(connection) as client:
 
         def decrypt(file: InputFile) -> tuple[str, FileResult]:
             keys = messages.DataKeyProvider(client, names, options.context)
             with file.open() as source, explain_service_errors(client):
-                plaintext = messages.decrypt_stream(source, keys)
-                if existing := outputs.find_existing(file):
-                    with existing.open() as content:
-                        if not _has_content(content, plaintext):
-                            raise _build_mismatch_error(existing, "has other content")
-                    return "was already decrypted", FileResult(file.name, keys.key_arns, existing.name)
-                output = outputs.write(file, source, plaintext)
+                existing = outputs.find_existing(file)
+                plaintext = _Plaintext(source, keys)
+                if existing and _is_plaintext(existing, plaintext, force=options.force):
+                    return "was already decrypted", FileResult(file.name, keys.key_arns, outputs.keep(file))
+                output = outputs.write(file, source, iter(plaintext), replaces=bool(existing))
             return "is decrypted", FileResult(file.name, keys.key_arns, output)
 
         batch.run(decrypt)
+    _describe_outputs(batch, layout, outputs)
     return batch.conclude("decrypted", REPEAT_ADVICE, as_json=options.as_json)
 
 
-def _search(paths: Sequence[str], directory: str) -> Batch:
-    if streams.STANDARD_STREAM_ARGUMENT in (*paths, directory):
+def _search(paths: Sequence[str], options: files.FileOptions) -> Batch:
+    if streams.STANDARD_STREAM_ARGUMENT in (*paths, options.output):
         raise errors.UsageError("--output-dir works with files, not with -", "name the files, or use --output")
-    batch = Batch(list(dict.fromkeys(paths)))
+    batch = Batch(list(dict.fromkeys(paths)), options.exclude, options.output)
     # When a command with * is repeated, it also names the directory that it has created. That directory is searched
-    # like the others, but it need not hold an input, and must not change the names of their outputs.
-    resolved = os.path.realpath(directory)
+    # like the others, but it need not hold an input.
+    resolved = os.path.realpath(options.output)
     batch.paths = [path for path in batch.paths if os.path.realpath(path) != resolved] or batch.paths
-    batch.skip(lambda file: not file.is_named and Path(file.name).match(_TEMPORARY_NAMES), "left by a killed command")
+    batch.skip(lambda file: not file.is_named and is_temporary_name(file.name), "left by a killed command")
     return batch
 
 
-def _find_base(batch: Batch, file: InputFile) -> Path:
-    """Return the directory that the output directory mirrors: the only one that is named, or else the path's parent."""
-    top = Path(os.path.abspath(file.named_path))  # noqa: PTH100 - also removes ".."
-    return top if batch.paths == [file.named_path] and not file.is_named else top.parent
+def _is_encrypted_output(layout: Layout, file: InputFile) -> bool:
+    return file.name.endswith(ENCRYPTED_SUFFIXES[0]) and layout.holds(file) and begins_like_message(file.name)
 
 
-def _is_earlier_output(batch: Batch, directory: str, file: InputFile) -> bool:
-    """Return whether a file is encrypted, and in an output directory that lies among the inputs."""
-    return (
-        file.name.endswith(_SUFFIX)
-        and is_below(directory, file.name)
-        and (is_below(file.named_path, directory) or is_below(str(_find_base(batch, file)), directory))
-        and begins_like_message(file.name)
+def _account_for_plain_files(batch: Batch, layout: Layout, plain_files: Sequence[InputFile]) -> None:
+    """Count each file that is not encrypted as left out, except for outputs, and the signatures of inputs."""
+    signatures = {file.name + SIGNATURE_SUFFIX for file in (*batch.files, *batch.excluded)}
+    for file in plain_files:
+        if file.name not in signatures and not layout.holds(file):
+            advice = f"copy it yourself if you need it, and add {format_exclusion(file)}"
+            batch.leave_out(file, errors.NotFoundError(f"{file.name} is not encrypted, or is damaged", advice))
+    batch.require_files("encrypted file")
+
+
+def _describe_outputs(batch: Batch, layout: Layout, outputs: OutputDirectory) -> None:
+    """Say where the outputs of each directory are, and name those that belong to no input."""
+    done = {result.file for result in batch.results if not result.error}
+    for path in dict.fromkeys(file.named_path for file in batch.files if file.name in done and not file.is_named):
+        print_message(f"the outputs of {path} are in {layout.locate_tree(path)}")
+    leftovers = Leftovers(layout, batch.exclusions, [*outputs.names.values(), *(file.name for file in batch.files)])
+    leftovers.search(
+        [path for path in batch.paths if is_directory(path) and InputFile(path, path) not in batch.excluded]
     )
+    if leftovers.orphans:
+        print_message("these outputs have no input, and were kept:", *leftovers.orphans)
+    if leftovers.partial:
+        print_message("a killed command has left these partial outputs; remove them:", *leftovers.partial)
+    for name, reason in {error.filename: error.strerror for error in leftovers.unread}.items():
+        print_message(f"cannot look for outputs without an input in {name}: {reason}")
 
 
-def _remove_suffix(name: str) -> str:
-    stem, suffix = os.path.splitext(name)  # noqa: PTH122
-    return stem if suffix in ENCRYPTED_SUFFIXES else name
+class _Comparison:
+    """Compares inputs with their encrypted outputs."""
 
+    def __init__(self, client: KmsClient, arns: Sequence[str], options: files.FileOptions) -> None:
+        self._client, self._arns, self._options = client, arns, options
+        self._was_denied = False
+        """With --force, one denial is enough, so that a job that may only encrypt does not fill the audit trail."""
 
-class _Outputs:
-    """The files of the output directory."""
-
-    def __init__(self, batch: Batch, options: files.FileOptions, rename: Callable[[str], str]) -> None:
-        """Name each output, and take those names out of the batch; raises UsageError if two files would share one."""
-        self._directory, self._force = options.output, options.force
-        self._protected = {_identify(file.name) for file in batch.files}
-        """The inputs, and the new outputs, which a file system that ignores case may know under further names."""
-        self._names: dict[InputFile, str] = {}
-        inputs: dict[str, str] = {}
-        for file in batch.files:
-            relative = os.path.relpath(file.name, _find_base(batch, file))
-            output = self._names[file] = os.path.join(self._directory, rename(relative))  # noqa: PTH118
-            if (other := inputs.setdefault(output, file.name)) != file.name:
-                raise errors.UsageError(
-                    f"nothing was done, because both {other} and {file.name} would be written to {output}",
-                    "name a directory that contains both, or give each its own --output-dir",
-                )
-        outputs = {_locate(output): name for output, name in inputs.items()}
-        batch.skip(lambda file: outputs.get(_locate(file.name), file.name) != file.name, "outputs")
-
-    def find_existing(self, file: InputFile) -> InputFile | None:
-        """Return the output if it exists and is not to be replaced."""
-        output = self._names[file]
-        if self._force or not os.path.lexists(output) or _locate(output) == _locate(file.name):
-            return None
-        return InputFile(output, self._directory)
-
-    def write(self, file: InputFile, source: streams.CountingSource, chunks: Iterator[bytes]) -> str:
-        """Write the output, and return its name; raises OperatorError."""
-        output = self._names[file]
-        InputFile(output, self._directory).resolve()
-        if (identity := _identify(output)) and identity in self._protected:
-            raise errors.ForbiddenError(
-                f"its output would replace {output}, which this command reads or has written",
-                "choose another --output-dir",
-            )
-        path = Path(output)
-        create_output_directory(path.parent)
-        with create_output_file(path, overwrite=self._force, advice=OVERWRITE_ADVICE) as target:
-            streams.write_with_progress(chunks, source, target.write)
-        self._protected.add(_identify(output))
-        return output
-
-
-def _locate(name: str) -> tuple[str, str]:
-    """Return the directory and the name in it, however the path to that directory is spelt."""
-    directory, last = os.path.split(name)
-    return os.path.realpath(directory), last
-
-
-def _identify(name: str) -> tuple[int, int] | None:
-    with suppress(OSError):
-        status = os.stat(name)  # noqa: PTH116 - twice as fast
-        return (status.st_dev, status.st_ino) if status.st_ino else None  # some shares have no file numbers
-    return None
-
-
-def _try_keys(client: KmsClient, names: Sequence[str], context: Mapping[str, str]) -> list[str]:
-    """Return the ARNs of the keys. A key or context that cannot be used thus fails once, and not for each file."""
-    keys = messages.DataKeyProvider(client, names, context)
-    with files.explain_invalid_context():
-        next(messages.encrypt_stream(io.BytesIO(), keys))
-    return keys.key_arns
-
-
-def _require_encryption_of(
-    source: streams.CountingSource, output: InputFile, keys: messages.DataKeyProvider, options: files.FileOptions
-) -> None:
-    """Raise ForbiddenError unless the output decrypts to the source, and has exactly these keys and this context."""
-    with output.open() as existing:
+    def is_encryption_of(self, source: streams.CountingSource, output: InputFile) -> bool:
+        """Return whether the output stays. Without ``--force``, raises OperatorError unless it is known to match."""
         try:
-            header = messages.read_header(existing)
-            if (set(header.keys), header.other_keys, header.context) != (set(keys.names), [], options.context):
-                raise _build_mismatch_error(output, "has other keys or another context")
-            existing.rewind()
-            if not _has_content(source, messages.decrypt_stream(existing, keys)):
-                raise _build_mismatch_error(output, "has other content")
-        except errors.FormatError:
-            raise _build_mismatch_error(output, "is damaged or not encrypted") from None
-        except errors.ServiceError as error:
-            if error.code != "AccessDeniedException":
+            with explain_service_errors(self._client):
+                self._require_match(source, output)
+        except errors.OperatorError as error:
+            if is_fatal(error) or not self._options.force:
                 raise
-            raise _build_mismatch_error(output, "cannot be compared without the permission kms:Decrypt") from None
+            source.rewind()
+            return False
+        return True
+
+    def _require_match(self, source: streams.CountingSource, output: InputFile) -> None:
+        """Raise ForbiddenError unless the output decrypts to the source, with exactly these keys and this context."""
+        may_decrypt = not (self._options.force and self._was_denied)
+        with output.open() as existing:
+            try:
+                header = messages.read_header(existing)
+                if set(header.keys) != set(self._arns) or header.other_keys or header.context != self._options.context:
+                    raise _build_mismatch_error(output, "has other keys or another context")
+                existing.rewind()
+                plaintext = messages.decrypt_stream(existing, messages.DataKeyProvider(self._client, self._arns, {}))
+                if may_decrypt and not _has_content(source, plaintext):
+                    raise _build_mismatch_error(output, "has other content")
+            except errors.FormatError:
+                raise _build_mismatch_error(output, "is damaged or not encrypted") from None
+            except errors.ServiceError as error:
+                if error.code != "AccessDeniedException":
+                    raise
+                may_decrypt, self._was_denied = False, True
+        if not may_decrypt:
+            raise _build_mismatch_error(output, "cannot be compared without the permission kms:Decrypt")
+
+
+class _Plaintext:
+    """The chunks of a decrypted file. It is decrypted a second time only after more than one chunk was read."""
+
+    def __init__(self, source: streams.CountingSource, keys: messages.DataKeyProvider) -> None:
+        self._source, self._keys = source, keys
+        self._rest = messages.decrypt_stream(source, keys)
+        self._first = next(self._rest, b"")
+        self._is_used = False
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Start from the beginning; raises the errors of the decryption."""
+        if self._is_used:
+            self._source.rewind()
+            yield from messages.decrypt_stream(self._source, self._keys)
+        else:
+            yield self._first
+            self._is_used = True
+            yield from self._rest
+
+
+def _is_plaintext(output: InputFile, plaintext: _Plaintext, *, force: bool) -> bool:
+    """Return whether the output stays. Without ``force``, raises OperatorError unless it is known to match."""
+    try:
+        with output.open() as content:
+            if not _has_content(content, iter(plaintext)):
+                raise _build_mismatch_error(output, "has other content")
+    except errors.OperatorError:
+        if not force:
+            raise
+        return False
+    return True
 
 
 def _has_content(source: streams.CountingSource, chunks: Iterator[bytes]) -> bool:

@@ -42,6 +42,7 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
     context: Mapping[str, str]
     force: bool
     as_json: bool
+    exclude: Sequence[str] = ()
 
 
 def encrypt_file(connection: ConnectionOptions, source: str, options: FileOptions) -> int:

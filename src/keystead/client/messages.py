@@ -43,6 +43,7 @@ _BAD_HEADER_REASON: Final = (
     "it is not a message of the AWS Encryption SDK, or its header is damaged or truncated; if it is a result of the "
     "Encrypt operation, call Decrypt at the Keystead or AWS KMS that made it (see docs/how-to/move-from-aws.md)"
 )
+_TOO_MANY_KEYS_REASON: Final = f"its header has more than {MAX_DATA_KEYS} encrypted data keys, which is the limit"
 _MAX_SMALL_CIPHERTEXT_BYTES: Final = 9 * 1024
 """The longest result of Encrypt, in lines of Base64."""
 _MAX_PLAUSIBLE_VERSION: Final = 2**16
@@ -321,6 +322,8 @@ def read_header(source: ByteReader) -> Header:
         header, _ = deserialize_header(InsistentReaderBytesIO(source), MAX_DATA_KEYS)
     except KeysteadError:
         raise
+    except exceptions.MaxEncryptedDataKeysExceeded:
+        raise FormatError(_TOO_MANY_KEYS_REASON) from None
     except Exception:  # noqa: BLE001 - the library passes on errors of many types from its parsers
         raise FormatError(_BAD_HEADER_REASON) from None
     providers = [entry.key_provider for entry in header.encrypted_data_keys]
@@ -376,6 +379,13 @@ def encrypt_stream(source: ByteReader, keys: DataKeyProvider, unstored_names: Co
         raise FormatError(str(error)) from None
 
 
+def try_keys(client: KmsClient, names: Sequence[str], context: Mapping[str, str]) -> list[str]:
+    """Return the ARNs of some keys, with no permissions but those to encrypt; raises the errors of an encryption."""
+    keys = DataKeyProvider(client, names, context)
+    next(encrypt_stream(io.BytesIO(), keys))
+    return keys.key_arns
+
+
 def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]:
     """Decrypt an AWS Encryption SDK message, and yield the plaintext in chunks.
 
@@ -391,6 +401,8 @@ def decrypt_stream(source: ByteReader, keys: DataKeyProvider) -> Iterator[bytes]
         raise FormatError(
             "the input was rejected because it uses the AWS Encryption SDK's older format, without key commitment"
         ) from None
+    except exceptions.MaxEncryptedDataKeysExceeded:
+        raise FormatError(_TOO_MANY_KEYS_REASON) from None
     except exceptions.CustomMaximumValueExceeded:
         raise FormatError(f"the input is damaged, or has frames of more than {_MAX_FRAME_BYTES} bytes") from None
     except Exception:  # noqa: BLE001 - the library passes on errors of many types from its parsers and ciphers

@@ -14,10 +14,12 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.client import files, messages, streams, windows
 from keystead.client.connection import create_client, explain_service_errors
-from keystead.client.file_headers import skip_unencrypted_files
+from keystead.client.file_headers import PLAIN_FILE_REASON, is_plain_file
+from keystead.client.input_files import InputFile, is_below
 from keystead.client.isolated_profile import create_isolated_client
+from keystead.client.key_loss import KeyLossGuard
 from keystead.client.kms_client import KmsClient
-from keystead.client.many_files import Batch, FileResult, InputFile
+from keystead.client.many_files import Batch, FileResult
 from keystead.client.profile import suggest_new_login
 from keystead.host import terminal
 from keystead.host.access_lists import copy_access_list
@@ -38,7 +40,7 @@ class Changes(msgspec.Struct, frozen=True, kw_only=True):
     """The profile of the service from which the files move."""
     source_region: str | None
     given_up_keys: Sequence[str] = ()
-    """The keys outside a KMS that a file may lose."""
+    """The keys that a file with several may lose."""
     source_keys: Sequence[str] = ()
     """The ARNs of other accounts' keys under which the old files may be."""
     source_context: Mapping[str, str] = {}
@@ -49,6 +51,7 @@ class _Services(msgspec.Struct, frozen=True):
     """The service of the new keys, and that of the old keys if it is another one."""
 
     destination: KmsClient
+    key_loss: KeyLossGuard
     source: KmsClient | None = None
 
 
@@ -71,15 +74,19 @@ class _PlaintextReader:
         return self._buffer.read(size)
 
 
-def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes: Changes, *, as_json: bool) -> int:
+def reencrypt_files(
+    connection: ConnectionOptions, names: Sequence[str], changes: Changes, *, exclude: Sequence[str] = (), as_json: bool
+) -> int:
     """Re-encrypt each file, even if others fail, and return WAITING if something still needs the old keys.
 
     If no file succeeds, raises the kind of OperatorError that came first.
     """
     files.require_unreserved_context([*changes.context, *changes.removed_context])
     changes = replace(changes, keys=files.expand_key_names(changes.keys))
-    batch = Batch(names)
-    skip_unencrypted_files(batch)
+    batch = Batch(names, exclude)
+    batch.skip(_is_link_within_directory)
+    batch.skip(is_plain_file, PLAIN_FILE_REASON)
+    batch.require_files("encrypted file")
     services = _connect_services(connection, changes)
     if services.source is not None:
         changes = replace(changes, keys=_resolve_keys(services.destination, changes.keys))
@@ -92,13 +99,19 @@ def reencrypt_files(connection: ConnectionOptions, names: Sequence[str], changes
             linked[name] = f"{count} other hard links to {name} keep the old content, and need the old keys"
             unfinished.append(Unread(linked[name], f"re-encrypt what this finds: find DIRECTORY -xdev -inum {inode}"))
     batch.results = [replace(result, error=linked.get(result.file, result.error)) for result in batch.results]
-    advice = "keep their old keys, correct the errors, and try again"
+    advice = "keep their old keys, correct the errors or leave those files out with --exclude, and try again"
     return batch.conclude("re-encrypted", advice, unfinished, as_json=as_json)
+
+
+def _is_link_within_directory(file: InputFile) -> bool:
+    """Return whether a file is a further name of one that is re-encrypted, or excluded, under its own name."""
+    return not file.is_named and os.path.islink(file.name) and is_below(file.named_path, file.name)  # noqa: PTH114
 
 
 def _connect_services(connection: ConnectionOptions, changes: Changes) -> _Services:
     if changes.source_profile is None:
-        return _Services(create_client(connection, user_agent="keystead"))
+        client = create_client(connection, user_agent="keystead")
+        return _Services(client, KeyLossGuard(client, client, changes.given_up_keys))
     source = create_isolated_client(changes.source_profile, changes.source_region)
     if connection.profile and connection.data is None:
         destination = create_isolated_client(connection.profile, connection.region)
@@ -108,7 +121,7 @@ def _connect_services(connection: ConnectionOptions, changes: Changes) -> _Servi
         f"moving from {source.endpoint} in {source.region} to {destination.endpoint} in {destination.region}",
         "the old service will no longer open the files; if the new key is in no backup yet, have a backup taken now",
     )
-    return _Services(destination, source)
+    return _Services(destination, KeyLossGuard(source, destination, changes.given_up_keys), source)
 
 
 def _resolve_keys(client: KmsClient, keys: Sequence[str]) -> list[str]:
@@ -162,7 +175,7 @@ def _replace_file(
     mode = stat.S_IMODE(source.status.st_mode)
     header = messages.read_header(source)
     source.rewind()
-    _require_consent_to_lose_keys(header, changes)
+    services.key_loss.refuse_foreign_keys(header)
     old_context = {**changes.source_context, **header.context}
     kept = {name: value for name, value in old_context.items() if name not in changes.removed_context}
     context = {**kept, **changes.context}
@@ -177,7 +190,8 @@ def _replace_file(
         plaintext = _PlaintextReader(_decrypt(client, source, changes))
     else:
         plaintext = _open_at_source(services.source, source, changes)
-    keys = messages.DataKeyProvider(client, changes.keys or _put_generator_first(client, header.keys, context), context)
+    new_keys = services.key_loss.choose_keys(header, changes.keys, context)
+    keys = messages.DataKeyProvider(client, changes.keys or _put_generator_first(client, new_keys, context), context)
     try:
         with windows.keep_access_list(path, unfinished), create_output_file(path, overwrite=True, advice="") as target:
             _copy_permissions(source.descriptor, target.fileno(), changes.mode)
@@ -185,23 +199,15 @@ def _replace_file(
             source.close()  # Windows cannot replace an open file
             _require_decryptable(keys, path)
     except errors.ServiceError:
-        if not changes.keys:
-            terminal.print_message(f"not every key of {path} can be kept; to give one up, name the others with --key")
+        if not changes.keys and len(new_keys) > 1:
+            terminal.print_message(f"not every key of {path} can be kept; to give one up, name it with --give-up-key")
+        elif not changes.keys:
+            terminal.print_message(f"the key of {path} cannot be kept; name another one with --key")
         raise
     old_keys = [*header.keys, *header.other_keys]
     if len(old_keys) > 1 and (lost := [key for key in old_keys if key not in keys.key_arns]):
         terminal.print_message(f"{path} had several keys, and no longer opens with {', '.join(lost)}")
     return "is re-encrypted", keys.key_arns
-
-
-def _require_consent_to_lose_keys(header: messages.Header, changes: Changes) -> None:
-    """Raise ForbiddenError if a file would lose a key outside a KMS, such as an offline escrow key, unasked."""
-    if lost := [key for key in header.other_keys if key not in changes.given_up_keys]:
-        options = " ".join(f"--give-up-key {key}" for key in lost)
-        raise errors.ForbiddenError(
-            f"it also has a key of {', '.join(header.other_providers)}, which cannot be kept: {', '.join(lost)}",
-            f"the file is unchanged; if that key need not open it any more, add {options}",
-        )
 
 
 def _require_decryptable(keys: messages.DataKeyProvider, path: Path) -> None:

@@ -3,9 +3,11 @@
 import hashlib
 import os
 import re
+import stat
+import sys
 from base64 import b64decode
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -15,15 +17,17 @@ import msgspec
 from keystead import errors
 from keystead.client import streams
 from keystead.client.connection import connect, explain_service_errors
+from keystead.client.input_files import InputFile
 from keystead.client.key_names import expand_key_name
 from keystead.client.kms_client import KmsClient
-from keystead.client.many_files import OVERWRITE_ADVICE, REPEAT_ADVICE, Batch, FileResult, InputFile
+from keystead.client.many_files import OVERWRITE_ADVICE, REPEAT_ADVICE, SIGNATURE_SUFFIX, Batch, FileResult, is_fatal
 from keystead.core.key_text import decode_binary_value, format_pem
 from keystead.core.keys import specs
 from keystead.core.text import decode_text
+from keystead.host.access_lists import copy_access_list
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.output_file import create_output_file
+from keystead.host.output_file import PRIVATE_FILE_MODE, PUBLIC_FILE_MODE, create_output_file
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.primitives import presence
 
@@ -31,7 +35,7 @@ _MAX_RAW_MESSAGE_BYTES: Final = 4096
 """The limit of the KMS API for a message that is not a digest."""
 _MAX_SMALL_FILE_BYTES: Final = 64 * 1024
 """No signature or public key is longer."""
-_SUFFIX: Final = ".sig"
+_READ_PERMISSIONS: Final = stat.S_IRUSR | stat.S_IRGRP | stat.S_IROTH
 _CHUNK_BYTES: Final = 256 * 1024
 _DEFAULT_RSA_ALGORITHM: Final = "RSASSA_PKCS1_V1_5_SHA_256"
 """What ``openssl dgst -sha256`` verifies without further options."""
@@ -49,6 +53,7 @@ class SignatureOptions(msgspec.Struct, frozen=True, kw_only=True):
     is_offline: bool = False
     force: bool = False
     as_json: bool = False
+    exclude: Sequence[str] = ()
 
 
 class _ServiceKey:
@@ -144,12 +149,14 @@ def sign_file(connection: ConnectionOptions, name: str, output: str | None, opti
     with (
         streams.open_source(name) as source,
         connect(connection) as client,
-        streams.open_output(output, source, force=options.force) as target,
+        streams.open_output(output, source, force=options.force, mode=_choose_mode(source)) as target,
     ):
         if target.isatty():
             raise errors.UsageError("refusing to write a signature to a terminal", "name a file with --output")
         key = _ServiceKey(client, options)
         target.write(key.sign(source))
+        if source.size is not None and not streams.is_stream(output):
+            _copy_readers(source, target.fileno())
     if options.as_json:
         print_json({"signature": output, "key": key.name, "algorithm": key.algorithm})
     else:
@@ -172,8 +179,8 @@ def verify_file(connection: ConnectionOptions, name: str, signature_file: str | 
 
 def sign_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> int:
     """Write a signature beside each file, even if others fail."""
-    batch = _search(paths)
-    batch.skip(lambda file: file.name.endswith(_SUFFIX), "signatures without their files")
+    batch = _search(paths, options.exclude)
+    batch.skip(lambda file: file.name.endswith(SIGNATURE_SUFFIX), "signatures without their files")
     batch.require_files("file")
     with connect(connection) as client:
         batch.run(partial(_sign_one_of_many, _ServiceKey(client, options), force=options.force))
@@ -182,17 +189,18 @@ def sign_files(connection: ConnectionOptions, paths: Sequence[str], options: Sig
 
 def verify_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> int:
     """Verify the signature beside each file, even if others fail. A file without one fails, and so does the reverse."""
-    batch = _search(paths)
+    batch = _search(paths, options.exclude)
     batch.require_files("file")
     with _open_key(connection, options) as key:
         batch.run(partial(_verify_one_of_many, key))
-    return batch.conclude("verified", "do not trust them", as_json=options.as_json)
+    return batch.conclude("verified", "do not trust them", as_json=options.as_json, is_check=True)
 
 
-def _search(paths: Sequence[str]) -> Batch:
-    """Return the files, without the signatures that belong to them."""
-    batch = Batch(list(dict.fromkeys(paths)))
-    signatures = {Path(file.name + _SUFFIX).absolute() for file in batch.files if not file.name.endswith(_SUFFIX)}
+def _search(paths: Sequence[str], exclude: Sequence[str]) -> Batch:
+    """Return the files, without the signatures that belong to them or to excluded files."""
+    batch = Batch(list(dict.fromkeys(paths)), exclude)
+    names = [file.name for file in (*batch.files, *batch.excluded) if not file.name.endswith(SIGNATURE_SUFFIX)]
+    signatures = {Path(name + SIGNATURE_SUFFIX).absolute() for name in names}
     batch.skip(lambda file: Path(file.name).absolute() in signatures)
     return batch
 
@@ -200,29 +208,60 @@ def _search(paths: Sequence[str]) -> Batch:
 def _sign_one_of_many(key: _ServiceKey, file: InputFile, *, force: bool) -> tuple[str, FileResult]:
     output = _locate_signature(file)
     result = FileResult(file.name, [key.name], output.name)
-    if os.path.lexists(output.name) and not force:
-        try:
-            _verify_one_of_many(key, file)
-        except errors.CredentialsError:
-            raise
-        except errors.ForbiddenError as error:
-            raise errors.ForbiddenError(
-                f"{output.name} already exists, but {error.problem}", OVERWRITE_ADVICE
-            ) from None
-        return "was already signed", result
-    output.resolve()  # refuses a link out of the directory
-    with (
-        file.open() as source,
-        create_output_file(Path(output.name), overwrite=force, advice=OVERWRITE_ADVICE) as target,
-    ):
-        target.write(key.sign(source))
+    with file.open() as source:
+        if os.path.lexists(output.name) and _keep_valid_signature(key, source, output, force=force):
+            return "was already signed", result
+        output.resolve()  # refuses a link out of the directory
+        with create_output_file(Path(output.name), overwrite=force, advice=OVERWRITE_ADVICE) as target:
+            target.write(key.sign(source))
+            _copy_readers(source, target.fileno())
     return "is signed", result
+
+
+def _keep_valid_signature(key: _ServiceKey, source: streams.CountingSource, output: InputFile, *, force: bool) -> bool:
+    """Return whether a signature stays. Without ``force``, raises OperatorError unless it is known to be valid."""
+    try:
+        with output.open() as signature:
+            key.verify(source, _read_signature(signature))
+            if source.status.st_mode & ~signature.status.st_mode & _READ_PERMISSIONS:
+                _copy_readers(source, signature.descriptor)
+    except errors.OperatorError as error:
+        if is_fatal(error):
+            raise
+        if not force:
+            raise type(error)(f"{output.name} already exists, but {error.problem}", OVERWRITE_ADVICE) from None
+        source.rewind()
+        return False
+    return True
+
+
+def _choose_mode(source: streams.CountingSource) -> int:
+    """Return the first mode of a signature. A pipe has no readers to copy, so there the umask decides."""
+    return PUBLIC_FILE_MODE if source.size is None else PRIVATE_FILE_MODE
+
+
+def _copy_readers(source: streams.CountingSource, signature: int) -> None:
+    """Let those read a signature who can read its file, as far as this user and the file system allow."""
+    if sys.platform != "win32":  # there, both have the permissions of their folder
+        file = source.status
+        mode = PRIVATE_FILE_MODE | file.st_mode & _READ_PERMISSIONS
+        for owner, group in ((-1, file.st_gid), (file.st_uid, -1)):
+            with suppress(OSError):  # only root can give a file away
+                os.fchown(signature, owner, group)
+        if os.fstat(signature).st_gid != file.st_gid and not mode & stat.S_IROTH:
+            mode &= ~stat.S_IRGRP
+        with suppress(OSError):
+            copy_access_list(source.descriptor, signature)
+        with suppress(OSError):  # FAT has no modes
+            os.fchmod(signature, mode)
 
 
 def _verify_one_of_many(key: _ServiceKey | _PublicKey, file: InputFile) -> tuple[str, FileResult]:
     signature_file = _locate_signature(file)
-    if file.name.endswith(_SUFFIX) and not os.path.lexists(signature_file.name):
-        raise errors.NotFoundError("it is a signature without its file", f"look for {file.name.removesuffix(_SUFFIX)}")
+    if file.name.endswith(SIGNATURE_SUFFIX) and not os.path.lexists(signature_file.name):
+        raise errors.NotFoundError(
+            "it is a signature without its file", f"look for {file.name.removesuffix(SIGNATURE_SUFFIX)}"
+        )
     with file.open() as source, signature_file.open() as signature:
         key.verify(source, _read_signature(signature))
     return "is verified", FileResult(file.name, [key.name])
@@ -236,7 +275,7 @@ def _locate_signature(file: InputFile) -> InputFile:
 def _name_signature(source: str) -> str:
     if source == streams.STANDARD_STREAM_ARGUMENT:
         raise errors.UsageError("standard input has no name for its signature", "name the signature's file")
-    return source + _SUFFIX
+    return source + SIGNATURE_SUFFIX
 
 
 @contextmanager

@@ -3,6 +3,7 @@
 import os
 import re
 import stat
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import BinaryIO, Final
 
 from keystead import errors
 from keystead.core.text import MAX_FILE_BYTES
-from keystead.host.output_file import BINARY_FLAG, create_output_file, require_unchanged
+from keystead.host.output_file import BINARY_FLAG, PRIVATE_FILE_MODE, create_output_file, require_unchanged
 from keystead.host.small_files import read_small_file
 from keystead.host.terminal import do_messages_reach_terminal
 
@@ -114,7 +115,8 @@ def read_file(path: Path, max_bytes: int = MAX_FILE_BYTES) -> bytes:
 
 def build_read_error(source: str, error: OSError) -> errors.OperatorError:
     """Return the error for an input that cannot be read."""
-    if os.path.isdir(source):  # noqa: PTH112 - never raises; Windows reports a directory as "Permission denied"
+    # Windows reports a directory as "Permission denied".
+    if isinstance(error, IsADirectoryError) or (sys.platform == "win32" and os.path.isdir(source)):  # noqa: PTH112
         return errors.NotFoundError(f"cannot read {source}: it is a directory", "name a file in it")
     return errors.NotFoundError(
         f"cannot read {describe_source(source)}: {error.strerror}", "check the path and its permissions"
@@ -154,7 +156,9 @@ def _find_descriptor(output: str) -> int | None:
 
 
 @contextmanager
-def open_output(output: str, source: CountingSource, *, force: bool) -> Iterator[BinaryIO]:
+def open_output(
+    output: str, source: CountingSource, *, force: bool, mode: int = PRIVATE_FILE_MODE
+) -> Iterator[BinaryIO]:
     """Yield the output for data that is derived from ``source``; raises OperatorError."""
     if not is_stream(output):
         if output.endswith(("/", os.sep, "/.")):
@@ -162,7 +166,7 @@ def open_output(output: str, source: CountingSource, *, force: bool) -> Iterator
         # A link is followed, as a shell would follow it.
         path = Path(output).resolve() if force else Path(output)
         advice = "choose another file with --output, or overwrite it with --force"
-        with create_output_file(path, overwrite=force, advice=advice) as file:
+        with create_output_file(path, overwrite=force, advice=advice, mode=mode) as file:
             yield file
             source.close()  # the output may replace the input, and Windows cannot replace an open file
         return

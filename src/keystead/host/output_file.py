@@ -2,6 +2,7 @@
 
 import errno
 import os
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -23,6 +24,7 @@ _OPEN_FILES_DIRECTORY: Final = Path("/proc/self/fd")
 TEMPORARY_NAME: Final = ".keystead-{}.tmp"
 """A killed command leaves such a file on a file system that has no unnamed files."""
 _TEMPORARY_NAME_BYTES: Final = 8
+_TEMPORARY_NAME_PATTERN: Final = re.compile(r"(?:^|[/\\])\.keystead-[0-9a-f]{16}\.tmp\Z")
 _ATTRIBUTES_NOT_KEPT: Final = ("system.", "security.capability", "security.evm", "security.ima")
 """Access lists would override the mode that the caller asks for, and the others vouch for the old content."""
 
@@ -70,9 +72,23 @@ def create_output_file(
     except FileExistsError:
         raise ForbiddenError(f"{path} already exists", advice) from None
     except OSError as error:
-        is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
-        step = f"free some space in {path.parent}" if is_full else "check the directory and its permissions"
-        raise OperatorError(f"cannot write {path}: {error.strerror}", step) from None
+        raise OperatorError(f"cannot write {path}: {error.strerror}", advise_on_write_error(error, path)) from None
+
+
+def advise_on_write_error(error: OSError, path: Path | str) -> str:
+    """Say what to do about a file that cannot be written."""
+    if error.errno in {errno.ENOSPC, errno.EDQUOT}:
+        return f"free some space in {Path(path).parent}"
+    if error.errno in {errno.ENAMETOOLONG, errno.EILSEQ}:
+        return "the file system does not take this name, so choose a shorter or simpler one"
+    if error.errno in {errno.EEXIST, errno.ENOTDIR}:
+        return "a file has the name of a directory on that path, so move it away"
+    return "check the directory and its permissions"
+
+
+def is_temporary_name(path: str) -> bool:
+    """Return whether a file is named like an output that is not complete yet."""
+    return _TEMPORARY_NAME_PATTERN.search(path) is not None
 
 
 def create_output_directory(path: Path) -> None:

@@ -434,9 +434,9 @@ def test_reencrypt_gives_up_a_key_only_when_told_to(shell: Shell, name: str) -> 
     shell.run("encrypt", os.devnull, "-k", name, "-k", second, "--context", "a=1", "--context", "b=2", "-o", "file")
     before = Path("file").read_bytes()
     shell.run("key", "disable", name)
-    assert "--key" in shell.run("reencrypt", "file", status=ExitStatus.REFUSED)
+    assert "--give-up-key" in shell.run("reencrypt", "file", status=ExitStatus.REFUSED)
     assert Path("file").read_bytes() == before
-    shell.run("reencrypt", "file", "-k", second, "--context", "c=3", "--remove-context", "a", "--mode", "644")
+    shell.run("reencrypt", "file", "--give-up-key", name, "--context", "c=3", "--remove-context", "a", "--mode", "644")
     (header,) = shell.read_json("inspect", "file")
     assert (header["keys"], header["context"]) == ([second], {"b": "2", "c": "3"})
     assert Path("file").stat().st_mode & 0o777 == 0o644

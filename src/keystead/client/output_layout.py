@@ -1,0 +1,169 @@
+"""Says where in the output directory the output of each input belongs, and finds what earlier runs have left there."""
+
+# ruff: noqa: PTH100, PTH113, PTH118, PTH120, PTH122 - Path would drop the dot of DIR/. and of ./-
+
+import os
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from keystead import errors
+from keystead.client.file_headers import ENCRYPTED_SUFFIXES
+from keystead.client.input_files import Exclusions, InputFile, get_own_name, is_below
+from keystead.host.advice import format_arguments, get_arguments
+from keystead.host.output_file import is_temporary_name
+
+_OPTIONS_WITHOUT_VALUES: Final = ("--force", "--json", "--")
+
+
+class Layout(NamedTuple):
+    """The places in an output directory. Each depends only on its input, and on the argument that stands for that."""
+
+    directory: str
+    is_encrypted: bool
+
+    def locate_tree(self, named_directory: str) -> str:
+        """Return the directory that gets the outputs of a named one."""
+        name = get_own_name(named_directory)
+        return os.path.join(self.directory, name) if name else self.directory
+
+    def locate_output(self, file: InputFile) -> str:
+        """Return the name of a file's output."""
+        if file.is_named:
+            return os.path.join(self.directory, self.rename(get_own_name(file.name)))
+        return os.path.join(self.locate_tree(file.named_path), self.rename(file.relative_name))
+
+    def rename(self, name: str) -> str:
+        """Add or remove the suffix."""
+        if self.is_encrypted:
+            return name + ENCRYPTED_SUFFIXES[0]
+        stem, suffix = os.path.splitext(name)
+        return stem if suffix in ENCRYPTED_SUFFIXES else name
+
+    def list_input_names(self, output: str) -> list[str]:
+        """Return the names that ``rename`` turns into this one."""
+        names = [output.removesuffix(ENCRYPTED_SUFFIXES[0]), *(output + suffix for suffix in ENCRYPTED_SUFFIXES)]
+        return [name for name in names if self.rename(name) == output]
+
+    def holds(self, file: InputFile) -> bool:
+        """Return whether an input is in the output directory, and that lies among the inputs."""
+        if not is_below(self.directory, file.name):
+            return False
+        parent = os.path.dirname(os.path.abspath(file.named_path))
+        is_beside = bool(get_own_name(file.named_path)) and is_below(parent, self.directory)
+        return is_beside or is_below(file.named_path, self.directory)
+
+
+def refuse_old_layout(layout: Layout, paths: Sequence[str], files: Sequence[InputFile]) -> None:
+    """Raise UsageError if the outputs of a directory are only where version 0.12 put them, to avoid a second copy."""
+    spellings = {path: spelling for path in paths if (spelling := _spell_old_layout(path, is_alone=len(paths) == 1))}
+    moves: dict[str, dict[str, str]] = {path: {} for path in spellings}
+    for file in files:
+        if file.named_path in spellings and not file.is_named:
+            old_tree = layout.locate_tree(spellings[file.named_path])
+            old = os.path.join(old_tree, layout.rename(file.relative_name))
+            moves[file.named_path][old] = layout.locate_output(file)
+    found = {path: old for path in spellings if (old := _find_old_output(moves[path]))}
+    if found:
+        path, example = next(iter(found.items()))
+        alone = f"{spellings[path] if get_own_name(path) else path} with --output-dir {layout.locate_tree(path)}"
+        raise errors.UsageError(
+            f"nothing was done, because {example} is where version 0.12 put an output of {path}, "
+            f"which now belongs in {moves[path][example]}",
+            f"to go on with the outputs that are there, run: {_format_job({path: spellings[path] for path in found})}",
+            details=(
+                "a directory now always keeps its name, and DIRECTORY/. means its content",
+                f"if that file belongs to another input, move it away, or name only {alone}",
+            ),
+        )
+
+
+def _spell_old_layout(path: str, *, is_alone: bool) -> str:
+    """Return how to name a directory for the places that it had in 0.12; empty if they are the same."""
+    if is_alone:
+        return os.path.join(path, os.curdir) if get_own_name(path) else ""
+    if get_own_name(path):
+        return ""
+    named = os.path.normpath(path) if get_own_name(os.path.normpath(path)) else os.path.abspath(path)
+    return named if get_own_name(named) else ""
+
+
+def _find_old_output(moves: Mapping[str, str]) -> str | None:
+    """Return an output in the old layout, unless there is one in the new layout. A place in both shows nothing."""
+    new_places = set(moves.values())
+    old = next((place for place in moves if place not in new_places and os.path.isfile(place)), None)
+    return None if old is None or any(map(os.path.isfile, new_places - moves.keys())) else old
+
+
+def _format_job(spellings: Mapping[str, str]) -> str:
+    """Return the running command line with other spellings of some inputs."""
+    words = list(get_arguments())
+    for index, word in enumerate(words[1:], 1):
+        is_value = words[index - 1].startswith("-") and "=" not in words[index - 1]
+        if word in spellings and (not is_value or words[index - 1] in _OPTIONS_WITHOUT_VALUES):
+            words[index] = spellings[word]
+    return format_arguments(words)
+
+
+class Leftovers:
+    """The files among the outputs of some directories that belong to no input."""
+
+    def __init__(self, layout: Layout, exclusions: Exclusions, used: Collection[str]) -> None:
+        """``used`` has the inputs and outputs of the running command."""
+        self._layout, self._exclusions = layout, exclusions
+        self._used = set(map(os.path.normpath, used))
+        self.orphans: dict[str, None] = {}
+        """Outputs whose inputs are gone."""
+        self.partial: dict[str, None] = {}
+        """What a killed command has left."""
+        self.unread: list[OSError] = []
+
+    def search(self, directories: Sequence[str]) -> None:
+        """Look at the output directory, and at the tree of each named directory in it."""
+        next(self._walk(self._layout.directory), None)
+        for top in directories:
+            self._search_tree(top)
+
+    def _search_tree(self, top: str) -> None:
+        tree = self._layout.locate_tree(top)
+        # Any file could be a plaintext, and the output directory may be as large as a home directory.
+        is_shared = tree == self._layout.directory and not self._layout.is_encrypted
+        for directory, subdirectories, names in self._walk(tree):
+            below = InputFile(directory, tree).relative_name
+            for name in list(subdirectories):
+                path, source = os.path.join(directory, name), InputFile(os.path.join(top, below, name), top)
+                if self._exclusions.matches(source) or (is_shared and is_below(path, top)):
+                    subdirectories.remove(name)
+                elif is_shared and self._is_gone(source, path):
+                    subdirectories.remove(name)
+                    self._note_orphan_directory(path)
+            for name in names:
+                path = os.path.join(directory, name)
+                if os.path.normpath(path) not in self._used:
+                    sources = [os.path.join(top, below, source) for source in self._layout.list_input_names(name)]
+                    if sources and all(self._is_gone(InputFile(source, top), path) for source in sources):
+                        self.orphans[path] = None
+
+    def _note_orphan_directory(self, path: str) -> None:
+        prefix = os.path.join(os.path.normpath(path), "")
+        if not any(name.startswith(prefix) for name in self._used):  # another argument may fill it
+            self.orphans[os.path.join(path, "")] = None
+
+    def _walk(self, top: str) -> Iterator[tuple[str, list[str], list[str]]]:
+        for directory, subdirectories, names in os.walk(top, onerror=self._note_error):
+            subdirectories.sort()
+            self.partial |= {os.path.join(directory, name): None for name in names if is_temporary_name(name)}
+            yield directory, subdirectories, sorted(name for name in names if not is_temporary_name(name))
+
+    def _note_error(self, error: OSError) -> None:
+        if not isinstance(error, FileNotFoundError | NotADirectoryError):
+            self.unread.append(error)
+
+    def _is_gone(self, source: InputFile, output: str) -> bool:
+        """Return whether an input is known not to exist. An output is not its own input."""
+        if self._exclusions.matches(source):
+            return False
+        try:
+            os.lstat(source.name)
+        except OSError as error:
+            return isinstance(error, FileNotFoundError | NotADirectoryError)
+        return os.path.realpath(source.name) == os.path.realpath(output) and os.path.isfile(output)
