@@ -10,8 +10,9 @@ from keystead.client.file_headers import ENCRYPTED_SUFFIXES, begins_like_message
 from keystead.client.input_files import InputFile, format_exclusion, is_directory
 from keystead.client.kms_client import KmsClient
 from keystead.client.many_files import OVERWRITE_ADVICE, REPEAT_ADVICE, SIGNATURE_SUFFIX, Batch, FileResult, is_fatal
+from keystead.client.old_layout import refuse_old_layout
 from keystead.client.output_directory import OutputDirectory
-from keystead.client.output_layout import Layout, Leftovers, refuse_old_layout
+from keystead.client.output_layout import Layout, Leftovers
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import is_temporary_name
 from keystead.host.terminal import print_message

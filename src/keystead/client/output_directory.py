@@ -3,11 +3,11 @@
 import os
 import unicodedata
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
 from keystead import errors
 from keystead.client import streams
@@ -90,12 +90,13 @@ class OutputDirectory:
         folded = self._folded_names.get(file)
         return folded is None or all(map(self._is_listed, [self.names[file], *self._done_spellings[folded]]))
 
-    def _is_listed(self, output: str) -> bool:
+    def _is_listed(self, output: str, unicode_forms: Sequence[Literal["NFC", "NFD"]] = ()) -> bool:
         directory = self._directory
         for name in InputFile(output, self._directory).relative_name.split(os.sep):  # noqa: PTH206
-            if name not in self._listings.get(directory, ()):
+            spellings = {name, *(unicodedata.normalize(form, name) for form in unicode_forms)}
+            if self._listings.setdefault(directory, set()).isdisjoint(spellings):
                 self._listings[directory] = set(os.listdir(directory))  # noqa: PTH208 - only the names
-                if name not in self._listings[directory]:
+                if self._listings[directory].isdisjoint(spellings):
                     return False
             directory = os.path.join(directory, name)  # noqa: PTH118
         return True
@@ -117,6 +118,11 @@ class OutputDirectory:
         InputFile(output, self._directory).resolve()
         if replaces and (identity := _identify(output)) and identity in self._input_identities:
             raise _build_input_error(output)
+        if replaces and not self._is_listed(output, ("NFC", "NFD")):  # macOS may store either form
+            raise errors.ForbiddenError(
+                f"{output} exists under another spelling, so it may be the output of another file",
+                "if it is not, remove it; otherwise choose another --output-dir",
+            )
         path = Path(output)
         create_output_directory(path.parent)
         with create_output_file(path, overwrite=replaces, advice=OVERWRITE_ADVICE) as target:

@@ -3,16 +3,12 @@
 # ruff: noqa: PTH100, PTH113, PTH118, PTH120, PTH122 - Path would drop the dot of DIR/. and of ./-
 
 import os
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
 
-from keystead import errors
 from keystead.client.file_headers import ENCRYPTED_SUFFIXES
 from keystead.client.input_files import Exclusions, InputFile, get_own_name, is_below
-from keystead.host.advice import format_arguments, get_arguments
 from keystead.host.output_file import is_temporary_name
-
-_OPTIONS_WITHOUT_VALUES: Final = ("--force", "--json", "--")
 
 
 class Layout(NamedTuple):
@@ -51,57 +47,6 @@ class Layout(NamedTuple):
         parent = os.path.dirname(os.path.abspath(file.named_path))
         is_beside = bool(get_own_name(file.named_path)) and is_below(parent, self.directory)
         return is_beside or is_below(file.named_path, self.directory)
-
-
-def refuse_old_layout(layout: Layout, paths: Sequence[str], files: Sequence[InputFile]) -> None:
-    """Raise UsageError if the outputs of a directory are only where version 0.12 put them, to avoid a second copy."""
-    spellings = {path: spelling for path in paths if (spelling := _spell_old_layout(path, is_alone=len(paths) == 1))}
-    moves: dict[str, dict[str, str]] = {path: {} for path in spellings}
-    for file in files:
-        if file.named_path in spellings and not file.is_named:
-            old_tree = layout.locate_tree(spellings[file.named_path])
-            old = os.path.join(old_tree, layout.rename(file.relative_name))
-            moves[file.named_path][old] = layout.locate_output(file)
-    found = {path: old for path in spellings if (old := _find_old_output(moves[path]))}
-    if found:
-        path, example = next(iter(found.items()))
-        alone = f"{spellings[path] if get_own_name(path) else path} with --output-dir {layout.locate_tree(path)}"
-        raise errors.UsageError(
-            f"nothing was done, because {example} is where version 0.12 put an output of {path}, "
-            f"which now belongs in {moves[path][example]}",
-            f"to go on with the outputs that are there, run: {_format_job({path: spellings[path] for path in found})}",
-            details=(
-                "a directory now always keeps its name, and DIRECTORY/. means its content",
-                f"if that file belongs to another input, move it away, or name only {alone}",
-            ),
-        )
-
-
-def _spell_old_layout(path: str, *, is_alone: bool) -> str:
-    """Return how to name a directory for the places that it had in 0.12; empty if they are the same."""
-    if is_alone:
-        return os.path.join(path, os.curdir) if get_own_name(path) else ""
-    if get_own_name(path):
-        return ""
-    named = os.path.normpath(path) if get_own_name(os.path.normpath(path)) else os.path.abspath(path)
-    return named if get_own_name(named) else ""
-
-
-def _find_old_output(moves: Mapping[str, str]) -> str | None:
-    """Return an output in the old layout, unless there is one in the new layout. A place in both shows nothing."""
-    new_places = set(moves.values())
-    old = next((place for place in moves if place not in new_places and os.path.isfile(place)), None)
-    return None if old is None or any(map(os.path.isfile, new_places - moves.keys())) else old
-
-
-def _format_job(spellings: Mapping[str, str]) -> str:
-    """Return the running command line with other spellings of some inputs."""
-    words = list(get_arguments())
-    for index, word in enumerate(words[1:], 1):
-        is_value = words[index - 1].startswith("-") and "=" not in words[index - 1]
-        if word in spellings and (not is_value or words[index - 1] in _OPTIONS_WITHOUT_VALUES):
-            words[index] = spellings[word]
-    return format_arguments(words)
 
 
 class Leftovers:

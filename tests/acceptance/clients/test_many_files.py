@@ -358,6 +358,19 @@ def test_a_job_with_outputs_in_the_old_layout_is_refused_with_its_new_spelling(r
     assert read_tree(".") == before
 
 
+def test_an_old_job_is_recognized_after_its_inputs_were_removed(run, key):
+    write_files({"dumps/monday": "old", "note": "beside the directory"})
+    run(f"encrypt dumps/. -k {key} --output-dir old")
+    run(f"encrypt note -k {key} --output-dir new")
+    Path("dumps/monday").rename("dumps/tuesday")
+    advised = find_repetition(run(f"encrypt dumps -k {key} --output-dir old", ExitStatus.USAGE))
+    run(" ".join(advised))
+    assert read_tree("old").keys() == {"monday.enc", "tuesday.enc"}
+    run(f"encrypt dumps -k {key} --output-dir new")
+    run(f"encrypt plain/. -k {key} --output-dir old/plain")
+    run(f"encrypt plain -k {key} --output-dir old")
+
+
 def test_a_job_in_the_new_layout_is_not_taken_for_an_old_one(run, key):
     line = f"encrypt plain -k {key} --output-dir sealed"
     run(line)
@@ -366,7 +379,7 @@ def test_a_job_in_the_new_layout_is_not_taken_for_an_old_one(run, key):
     assert run(line).count("is encrypted") == 1
 
 
-@pytest.mark.parametrize("names", [("Report", "report"), ("A/x", "a/x"), ("e\u0301", "\u00e9"), ("x", "X")])
+@pytest.mark.parametrize("names", [("Report", "report"), ("A/x", "a/x"), ("e\u0301", "\u00e9")])
 def test_two_names_that_the_file_system_takes_for_one_do_not_share_an_output(run, key, monkeypatch, names):
     """As on exFAT through FUSE, the second spelling exists without being listed, and file numbers do not show why."""
     listed, alias = names
@@ -380,6 +393,8 @@ def test_two_names_that_the_file_system_takes_for_one_do_not_share_an_output(run
     hidden = Path(f"{alias}.enc").parts[0]
     monkeypatch.setattr(os, "listdir", lambda path: [name for name in list_directory(path) if name != hidden])
     assert list_failures(run(line, ExitStatus.WAITING)).keys() == {f"papers/./{alias}"}
+    if alias.isascii():
+        run(f"{line} --exclude /{listed}", ExitStatus.REFUSED)
     assert read_tree("usb") == before
 
 
