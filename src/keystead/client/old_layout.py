@@ -26,8 +26,8 @@ def refuse_old_layout(layout: Layout, paths: Sequence[str], files: Sequence[Inpu
     for file in files:
         if file.named_path in spellings and not file.is_named:
             old_tree = layout.locate_tree(spellings[file.named_path])
-            old = os.path.join(old_tree, layout.rename(file.relative_name))
-            moves[file.named_path][old] = layout.locate_output(file)
+            old_place = os.path.join(old_tree, layout.rename(file.relative_name))
+            moves[file.named_path][old_place] = layout.locate_output(file)
     found = {path: old for path in spellings if (old := _find_old_output(moves[path]))}
     if not found and layout.is_encrypted and len(paths) == 1 and any(moves.values()):
         found = {path: old for path in spellings if (old := _find_output_of_removed_input(layout, path))}
