@@ -4,9 +4,10 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 # Some container images disable Python's bytecode cache. Every process that a test starts would then recompile its modules.
 unexport PYTHONDONTWRITEBYTECODE
-.PHONY: help install up lint check quick-tests test test-all soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench bench-packages bench-setup docs dist audit format lock development kubernetes system-packages
+.PHONY: help install up lint check quick-tests test test-all slow-tests slow-tests-setup soak soak-options soak-packages soak-release soak-release-status soak-setup soak-status bench bench-packages bench-setup docs dist audit format lock development kubernetes system-packages
 
 PYTHON ?= $(shell .ci/python)
+# For another Python: make test VENV=.venv-3.15 PYTHON=python3.15
 VENV := .venv
 BIN := $(VENV)/bin
 CLIENTS := .venv-clients
@@ -53,8 +54,12 @@ quick-tests: $(VENV)/.installed-test $(FALLBACK_PROGRAMS)/.installed ## run the 
 test: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters, the quick unit tests, and the essential tests with real services; needs no root
 	$(PYTEST) -n 3 --target=check --target=test --real-processes
 
+test-all: test slow-tests ## run all tests except those of make soak, and with root one real host
+
+slow-tests-setup: development $(FALLBACK_PROGRAMS)/.installed $(CLIENTS)/.installed $(CUSTODIAN)/.installed
+
 # The host runs alone, so that other tests cannot make it time out. The other hosts belong to the soak.
-test-all: test development $(CLIENTS)/.installed $(CUSTODIAN)/.installed ## run all tests except those of make soak, and with root one real host
+slow-tests: slow-tests-setup ## run only what make test-all adds to make test
 	$(PYTEST) -n 3 --target=test-all
 	$(BIN)/python -m pytest -q tests/hosts/test_everyday_jobs.py
 

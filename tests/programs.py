@@ -33,6 +33,7 @@ def _leave_out(remedy: str) -> None:
 
 
 def pytest_configure() -> None:
+    os.environ.pop("MAKEFLAGS", None)  # a test that runs make would get the variables of the make that runs pytest
     os.environ["PATH"] = os.pathsep.join([*os.get_exec_path(), str(FALLBACK_DIRECTORY), str(CLIENT_DIRECTORY)])
 
 

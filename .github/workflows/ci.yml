@@ -10,8 +10,12 @@ on:
 permissions:
   contents: read
 
+env:
+  KEYSTEAD_RUN_ALL_TESTS: 1
+
+# These two jobs are the halves of .ci/run, each in the image of its Python.
 jobs:
-  test:
+  slow-tests:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # The tests install Debian's packages, and create namespaces and mounts.
@@ -23,10 +27,9 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      - run: make system-packages docs slow-tests
 
-  # The TLS server overrides private parts of asyncio, which any release of Python may change.
-  newest-python:
+  test:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
@@ -37,8 +40,9 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make system-packages quick-tests PYTHON=/usr/local/bin/python3
-      - run: .venv/bin/pytest -q tests/unit/transport tests/unit/host/test_listener_tls.py # with the longer tests of TLS
+      - run: make system-packages test PYTHON=/usr/local/bin/python3
+      # The TLS server overrides private parts of asyncio, which any release of Python may change.
+      - run: .venv/bin/pytest -q --target=test-all tests/unit/transport tests/unit/host/test_listener_tls.py
 
   audit:
     runs-on: ubuntu-24.04

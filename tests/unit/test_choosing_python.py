@@ -16,13 +16,14 @@ PREFERRED = f"python{(REPOSITORY / '.python-version').read_text().strip()}"
 def choose(tmp_path):
     """Return a function that runs the script with only these programs, each a shell command, as Pythons."""
 
-    def run(programs):
+    def run(programs, *arguments):
         for name in ("bash", "dirname", "grep", "sort"):
             (tmp_path / name).symlink_to(shutil.which(name))
         for name, command in programs.items():
             (tmp_path / name).write_text(f"#!/bin/sh\n{command}\n")
             (tmp_path / name).chmod(0o755)
-        return subprocess.check_output([REPOSITORY / ".ci/python"], env={"PATH": str(tmp_path)}, text=True).strip()
+        command = [REPOSITORY / ".ci/python", *arguments]
+        return subprocess.check_output(command, env={"PATH": str(tmp_path)}, text=True).strip()
 
     return run
 
@@ -34,6 +35,15 @@ def test_a_versioned_python_is_found_beside_an_old_default_and_behind_its_shim(c
 
 def test_the_projects_version_comes_before_a_newer_default(choose):
     assert choose({"python3": "echo newer", PREFERRED: "echo preferred"}) == "preferred"
+
+
+def test_a_named_version_comes_before_the_projects(choose):
+    assert choose({PREFERRED: "echo preferred", "python3.99": "echo named"}, "3.99") == "named"
+
+
+def test_no_other_python_stands_in_for_a_named_version(choose):
+    with pytest.raises(subprocess.CalledProcessError):
+        choose({PREFERRED: "echo preferred"}, "3.99")
 
 
 @pytest.mark.parametrize("is_too_old", [True, False])

@@ -42,4 +42,5 @@ def _locate_file(variable: str, default: str) -> Path:
 
 def _get_encoding() -> str:
     # On Windows, AWS clients use the system's code page. In UTF-8, a path below C:\Users\José would name no file.
-    return locale.getpreferredencoding(do_setlocale=False) if sys.platform == "win32" else "UTF-8"
+    # Unlike getpreferredencoding, getencoding ignores UTF-8 mode, which is the default from Python 3.15 on.
+    return locale.getencoding() if sys.platform == "win32" else "UTF-8"

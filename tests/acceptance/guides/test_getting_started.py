@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import subprocess
+import sys
 from pathlib import Path
 from urllib.error import HTTPError
 
@@ -11,7 +12,6 @@ import pytest
 
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import (
-    REPOSITORY,
     Service,
     call_extension_operation,
     read_status_json,
@@ -50,7 +50,7 @@ def test_the_aws_cli_creates_a_key_encrypts_and_decrypts(service: Service, tmp_p
 def test_the_aws_cli_reports_a_wrong_secret_access_key(service: Service) -> None:
     """With the service's own error."""
     environment = {**os.environ, **service.environment, "AWS_SECRET_ACCESS_KEY": "x" * 40}
-    program = REPOSITORY / ".venv" / "bin" / "aws"
+    program = Path(sys.executable).with_name("aws")
     refused = subprocess.run(
         [str(program), "kms", "list-keys"], capture_output=True, text=True, check=False, env=environment
     )

@@ -4,6 +4,7 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 from contextlib import AbstractContextManager
 from pathlib import Path
 
@@ -120,7 +121,7 @@ def is_shown(printed: list[str], shown: list[str]) -> bool:
 
 def run_in_one_shell(commands: list[str], folder: Path) -> list[list[str]]:
     """Return the output of each command, typed one after another into one shell; fails if a command fails."""
-    directories = (folder / "bin", start_aws_cli(), get_keystead_directory(), REPOSITORY / ".venv" / "bin")
+    directories = (folder / "bin", start_aws_cli(), get_keystead_directory(), Path(sys.executable).parent)
     path = ":".join([*map(str, directories), os.environ["PATH"]])
     environment = {"PATH": path, "HOME": str(folder), "AWS_PAGER": "", "LC_ALL": "C.UTF-8"}
     environment["AWS_EC2_METADATA_DISABLED"] = "true"

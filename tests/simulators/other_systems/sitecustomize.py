@@ -120,7 +120,8 @@ else:
     ctypes.WinDLL = LibraryWithoutAccessLists
     select.select = select_only_sockets
     subprocess.Popen = PopenWithoutDescriptors
-    locale.getpreferredencoding = lambda **_: LEGACY_CODE_PAGE
+    locale.getencoding = lambda: LEGACY_CODE_PAGE
+    locale.getpreferredencoding = lambda **_: "utf-8"  # as in UTF-8 mode, the default of Python 3.15
     sys.stdout.reconfigure(encoding=LEGACY_CODE_PAGE, newline="\r\n")
 remove_names(LINUX_NAMES)
 selectors.DefaultSelector = selectors.SelectSelector
