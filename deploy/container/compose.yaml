@@ -47,6 +47,8 @@ services:
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SETGID, SETUID]
     tmpfs: [/scratch] # not /tmp, where a file that an operator asks for would vanish with the container
     command: [init]
+    logging:
+      driver: ${KEYSTEAD_INIT_LOG_DRIVER:-} # the script sets "none", because commands print secrets; empty is Docker's default
     environment:
       TMPDIR: /scratch
       KEYSTEAD_REGION: ${KEYSTEAD_REGION:-}

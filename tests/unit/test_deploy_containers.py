@@ -156,6 +156,11 @@ def test_a_running_container_holds_every_volume() -> None:
     assert "mkdir --mode=0700 /image/held" in (CONTAINERS / "Containerfile").read_text()
 
 
+def test_only_the_script_turns_off_the_log_of_init() -> None:
+    """Otherwise ``docker compose logs init`` could not say why a start has failed."""
+    assert SERVICES["init"]["logging"] == {"driver": "${KEYSTEAD_INIT_LOG_DRIVER:-}"}
+
+
 def test_operator_commands_reach_the_front_end_and_no_other_container() -> None:
     assert SERVICES["init"]["networks"] == ["commands${KEYSTEAD_BUCKET_NETWORK:+-with-bucket}"]
     for network in ("commands", "commands-with-bucket"):
