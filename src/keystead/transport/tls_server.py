@@ -9,6 +9,7 @@ import asyncio
 import socket
 import ssl
 from asyncio import sslproto
+from contextlib import suppress
 from typing import Any, Final
 
 from keystead.transport.memory_budget import MAX_UNSENT_BYTES, TLS_CONNECTION_BYTES, ConnectionMemory, MemoryBudget
@@ -25,13 +26,19 @@ class _DecryptedTransport(sslproto._SSLProtocolTransport):  # noqa: SLF001 - it 
 
 
 class TlsServerProtocol(sslproto.SSLProtocol):
-    """Reads a little at a time, and charges its handshake to the strangers' share of a budget."""
+    """Reads a little at a time, and charges its handshake to the strangers' share of a budget.
+
+    As without TLS, a handler whose ``eof_received`` returns True can still write, and must close the connection itself.
+    """
 
     _app_transport: Any
     _transport: asyncio.Transport | None
     _incoming: ssl.MemoryBIO
     _sslobj: ssl.SSLObject
     _app_protocol: asyncio.Protocol
+    _state: sslproto.SSLProtocolState
+    _app_state: sslproto.AppProtocolState
+    _eof_received: bool
 
     def __init__(
         self,
@@ -78,6 +85,14 @@ class TlsServerProtocol(sslproto.SSLProtocol):
         super().connection_made(transport)
         self._memory.resize(TLS_CONNECTION_BYTES + self.max_size)
 
+    def eof_received(self) -> bool | None:  # type: ignore[override]  # the base class also returns True
+        """Treat the end of the TCP stream like the client's close_notify."""
+        if self._state is not sslproto.SSLProtocolState.WRAPPED:
+            return super().eof_received()
+        self._eof_received = True
+        self._do_read()  # type: ignore[attr-defined]
+        return True
+
     def _get_app_transport(self) -> Any:  # noqa: ANN401 - its type is private
         if self._app_transport is None:
             self._app_transport = _DecryptedTransport(self._loop, self)
@@ -101,9 +116,20 @@ class TlsServerProtocol(sslproto.SSLProtocol):
             pass
         if data := b"".join(records):
             self._app_protocol.data_received(data)
-        if records and not records[-1]:  # the client has closed its side
-            self._call_eof_received()  # type: ignore[attr-defined]
-            self._start_shutdown()
+        if self._eof_received or (records and not records[-1]):  # the client has closed its side
+            self._call_eof_received()
+
+    def _call_eof_received(self) -> None:
+        if self._app_state is sslproto.AppProtocolState.STATE_CON_MADE:
+            self._app_state = sslproto.AppProtocolState.STATE_EOF
+            if not self._app_protocol.eof_received():
+                self._start_shutdown()
+
+    def _do_shutdown(self) -> None:
+        if self._eof_received:  # the base class then sends no close_notify, and a client would suspect a truncation
+            with suppress(ssl.SSLError):
+                self._sslobj.unwrap()
+        super()._do_shutdown()  # type: ignore[misc]
 
     def _abort_handshake(self) -> None:
         self._memory.close()

@@ -59,6 +59,7 @@ class StorageConnection(RequestHandler):
         self._head_bytes = 0
         self._is_transferring = False
         self._response_bytes = 0
+        self._is_half_closed = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Charge the new connection."""
@@ -88,6 +89,21 @@ class StorageConnection(RequestHandler):
         if body is not None:
             self._subtract_served_bytes(body, body.total_bytes - earlier_body_bytes)
         self._update_charge()
+
+    def eof_received(self) -> bool:  # type: ignore[override]  # aiohttp always closes
+        """Return whether to keep the connection open, because the client waits for responses to complete requests."""
+        self._is_half_closed = True
+        last_body = self._messages[-1][1] if self._messages else self._body
+        return self._request_in_progress if last_body is None else last_body.is_eof()
+
+    async def finish_response(
+        self, request: BaseRequest, resp: StreamResponse, start_time: float | None
+    ) -> tuple[StreamResponse, bool]:
+        """Send the rest of a response, and close the connection if no further request can come."""
+        result = await super().finish_response(request, resp, start_time)
+        if self._is_half_closed and not self._messages:
+            self.close()
+        return result
 
     async def serve(
         self, application: Callable[[BaseRequest], Awaitable[StreamResponse]], http: BaseRequest

@@ -125,6 +125,8 @@ class Connection(asyncio.Protocol, Responder):
         """The request that the application is serving."""
         self._closes_next = False
         """Whether the connection closes after the next response."""
+        self._is_half_closed = False
+        """Whether the client has closed its side, so that the connection closes after the last response."""
         self._is_paused = False
         """Whether reading is paused because pipelined requests wait."""
         self._is_write_blocked = False
@@ -188,6 +190,15 @@ class Connection(asyncio.Protocol, Responder):
         if reader.requests and not self._is_paused and not self._transport.is_closing():
             self._pause_reading()
 
+    def eof_received(self) -> bool:
+        """Return whether to keep the connection open, because the client still waits for a response."""
+        self._is_half_closed = True
+        return self._request is not None or self._has_waiting_request()
+
+    def _has_waiting_request(self) -> bool:
+        """Whether a complete or a rejected request waits for its turn."""
+        return bool(self._reader.requests) or (self._rejection is not None and not self._is_rejected)
+
     def reserve_memory(self, size: int) -> bool:
         """Charge an authenticated request until its response; return False if it must be throttled."""
         return self._memory.reserve(size)
@@ -210,6 +221,7 @@ class Connection(asyncio.Protocol, Responder):
         reader.buffered_bytes -= request.size
         now = self._loop.time()
         closes = self._closes_next or response.closes_connection or (reader.has_last_request and not reader.requests)
+        closes = closes or (self._is_half_closed and not self._has_waiting_request())
         if self._shared.balancer is not None and not reader.is_in_request and not reader.requests:
             closes = closes or self._shared.balancer.shed_connection()
         transport.write(
@@ -349,7 +361,9 @@ class Connection(asyncio.Protocol, Responder):
         self._shared.rejected_count += 1
         self._transport.write(self._shared.rejection_responses[reason])
         # Closing while the client still sends would reset the connection and could discard the response on its way.
-        if self._transport.can_write_eof():
+        if self._is_half_closed:
+            self._transport.close()
+        elif self._transport.can_write_eof():
             self._transport.write_eof()
         self._set_timer(self._loop.time() + self._limits.linger_seconds)
 
