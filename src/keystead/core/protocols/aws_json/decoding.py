@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import cache
+from itertools import accumulate
 from typing import Final
 
 import msgspec
@@ -20,6 +21,11 @@ _BASE64_CHARS_BEFORE_DOUBLE_PADDING: Final = b"AQgw"
 _PAD, _QUOTE, _BACKSLASH = b'="\\'  # integers, because bytes.find is three times as fast with them
 _MAX_BASE64_VALUES_TO_CHECK: Final = 1_024
 """Enough for the largest batch. A body with more base64 paddings goes to the strict decoder."""
+MAX_NESTING_DEPTH: Final = 500
+"""msgspec stops only when the stack is full, so services with different stacks would disagree about a body."""
+_NEITHER_BRACKET_NOR_QUOTE: Final = bytes(set(range(256)) - set(b'[]{}"'))
+_DEPTH_CHANGE_BY_BRACKET: Final = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+"""The changes are signed bytes."""
 
 
 class _RequestDecoder(msgspec.Struct, frozen=True):
@@ -42,6 +48,8 @@ def decode_request(operation: str, body: bytes) -> Shape:
     decoder = _get_request_decoder(operation)
     if len(body) > decoder.limit:
         raise ServiceError("RequestEntityTooLargeException", f"The request body exceeds {decoder.limit} bytes.")
+    if len(body) > MAX_NESTING_DEPTH and not is_cbor_map(body) and _is_nested_too_deeply(body):
+        raise ServiceError("SerializationException", f"The request body has more than {MAX_NESTING_DEPTH} levels.")
     request: Shape | None
     try:
         request = decoder.decode(body)
@@ -62,6 +70,18 @@ def _get_request_decoder(operation: str) -> _RequestDecoder:
     if modeled is None:
         raise ServiceError("UnknownOperationException")
     return _RequestDecoder(modeled.input, json.Decoder(modeled.input).decode, get_body_limit(operation))
+
+
+def _is_nested_too_deeply(body: bytes) -> bool:
+    """Whether JSON has too many levels. Every batch passes through here, so no step is a loop in Python."""
+    if _BACKSLASH in body:
+        body = body.replace(b"\\\\", b"").replace(b'\\"', b"")
+    # Dropping adjacent quotes removes most strings, and moves no bracket into or out of one.
+    marks = body.translate(_DEPTH_CHANGE_BY_BRACKET, _NEITHER_BRACKET_NOR_QUOTE).replace(b'""', b"")
+    if len(marks) <= MAX_NESTING_DEPTH:
+        return False
+    outside_of_strings = b"".join(marks.split(b'"')[::2])
+    return max(accumulate(memoryview(outside_of_strings).cast("b")), default=0) > MAX_NESTING_DEPTH
 
 
 def _may_have_noncanonical_base64(body: bytes) -> bool:

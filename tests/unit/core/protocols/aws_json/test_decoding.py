@@ -53,9 +53,6 @@ UNPARSABLE_BODIES = {
     "lone surrogate at the end": b'{"Plaintext":"YQ==","KeyId":"\\ud800"}',
     "lone surrogate in an unknown member": b'{"KeyId":"k","Plaintext":"YQ==","X":"\\ud800"}',
     "control character": b'{"KeyId":"k\n","Plaintext":"YQ=="}',
-    # Left open, because Python 3.14 and later can skip a valid member of this depth.
-    "nested too deep": b'{"KeyId":"k","Plaintext":"YQ==","X":' + b"[" * 100_000 + b"}",
-    "nested too deep at once": b"[" * 100_000,
 }
 
 TIMESTAMP = "a timestamp in seconds since the epoch"
@@ -384,3 +381,21 @@ def test_a_body_over_the_limit_is_refused() -> None:
     refused = get_decoding_error("Encrypt", body.ljust(limit + 1))
     assert refused.code == "RequestEntityTooLargeException"
     assert refused.message == f"The request body exceeds {limit} bytes."
+
+
+@pytest.mark.parametrize(("opening", "closing"), [(b"[", b"]"), (b'{"]":', b"}"), (b'["\\"}\\\\",', b',""]')])
+def test_a_body_may_have_500_levels_and_no_more(opening: bytes, closing: bytes) -> None:
+    """Brackets in strings do not count, even next to escaped quotes and backslashes."""
+
+    def nest(levels: int) -> bytes:
+        return b'{"Unknown":%b0%b}' % (opening * (levels - 1), closing * (levels - 1))
+
+    decode_request("ListKeys", nest(500))
+    for body in (nest(501), nest(5_000), opening * 5_000):
+        with pytest.raises(ServiceError, match="SerializationException: The request body has more than 500 levels"):
+            decode_request("ListKeys", body)
+
+
+@pytest.mark.parametrize("member", [b'"%b"' % (b'[{\\"' * 600), b"[%b0]" % (b'{"a":[]},' * 600)], ids=["text", "wide"])
+def test_many_brackets_are_not_many_levels(member: bytes) -> None:
+    decode_request("ListKeys", b'{"Unknown":%b}' % member)

@@ -1,5 +1,7 @@
 """Request bodies in CBOR (``spec/rpc-v2-cbor.md``)."""
 
+import json
+import sys
 from math import inf, nan
 
 import pytest
@@ -7,8 +9,11 @@ from cbor2 import CBORTag, dumps, undefined
 
 from keystead.core.encoding import load_cbor
 from keystead.core.protocols.aws_json.decoding import decode_request
+from keystead.core.protocols.aws_json.extension import OPERATIONS
+from keystead.core.protocols.rpc_cbor.decoding import MAX_STRUCTURES_PER_LIST, translate_request
 from keystead.errors import FormatError, ServiceError
 
+BATCH = "Keystead.EncryptBatch"
 IMPORT = {"KeyId": "a", "ImportToken": b"t", "EncryptedKeyMaterial": b"t"}
 
 
@@ -76,3 +81,30 @@ def test_a_malformed_body_is_rejected(body):
 def test_stored_documents_have_neither_timestamps_nor_indefinite_lengths(encoded):
     with pytest.raises(FormatError):
         load_cbor(encoded, "a document")
+
+
+def test_a_list_of_structures_is_counted_before_it_is_translated():
+    """The translation would first find that the elements are no maps."""
+    tags = [0] * MAX_STRUCTURES_PER_LIST
+    assert refuse("TagResource", dumps({"Tags": tags}))[0] == "SerializationException"
+    assert refuse("TagResource", dumps({"Tags": [*tags, 0]}))[0] == "RequestEntityTooLargeException"
+
+
+def test_a_batch_with_one_item_too_many_is_reported_as_for_json():
+    members = {"Items": [{}] * 1_001}
+    assert refuse(BATCH, dumps(members)) == refuse(BATCH, json.dumps(members).encode())
+
+
+@pytest.mark.parametrize("element", ["", None, undefined])
+def test_a_list_of_strings_takes_no_call_for_each_element(element):
+    body, calls = dumps({"KeyId": "a", "TagKeys": [element] * 5_000}), []
+    sys.setprofile(lambda _frame, event, _argument: calls.append(event))
+    try:
+        translate_request(OPERATIONS["UntagResource"].input, body)
+    finally:
+        sys.setprofile(None)
+    assert calls.count("call") < 1_000
+
+
+def test_an_element_of_another_type_is_named():
+    assert "'grantTokens.3.member'" in refuse("Encrypt", dumps({"GrantTokens": ["a", None, 3]}))[1]
