@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from keystead.__main__ import list_foreign_variables
+
 FALLBACK_DIRECTORY = Path(__file__).parents[1] / ".venv-programs" / "bin"
 """``make test`` installs ``programs.txt`` here, for systems that lack these programs."""
 CLIENT_DIRECTORY = Path(__file__).parents[1] / ".venv-clients" / "programs" / "bin"
@@ -34,6 +36,8 @@ def _leave_out(remedy: str) -> None:
 
 def pytest_configure() -> None:
     os.environ.pop("MAKEFLAGS", None)  # a test that runs make would get the variables of the make that runs pytest
+    for name in list_foreign_variables():  # a forked service would restart itself, and lose what the fork has changed
+        del os.environ[name]
     os.environ["PATH"] = os.pathsep.join([*os.get_exec_path(), str(FALLBACK_DIRECTORY), str(CLIENT_DIRECTORY)])
 
 

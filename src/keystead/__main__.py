@@ -19,6 +19,24 @@ _OBJECTS_BEFORE_FIRST_COLLECTION: Final = 300_000
 """More than the modules of a command have. They are never garbage, and to scan them takes a tenth of its time."""
 _SYSTEM_AUTHORITY_FILES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
 """Where Debian's and Red Hat's families of systems list the certificate authorities that they trust."""
+_INHERITED_PYTHON_VARIABLES: Final = frozenset(
+    {
+        # Where the program is.
+        "PYTHONDONTWRITEBYTECODE",
+        "PYTHONHOME",
+        "PYTHONNOUSERSITE",
+        "PYTHONPATH",
+        "PYTHONPLATLIBDIR",
+        "PYTHONPYCACHEPREFIX",
+        "PYTHONSAFEPATH",
+        "PYTHONUSERBASE",
+        # How it reads and writes text.
+        "PYTHONCOERCECLOCALE",
+        "PYTHONIOENCODING",
+        "PYTHONUNBUFFERED",
+        "PYTHONUTF8",
+    }
+)
 
 
 def main() -> int:
@@ -46,7 +64,28 @@ def _trust_system_authorities() -> None:
         os.environ.setdefault("SSL_CERT_DIR", "/etc/ssl/certs")
 
 
+def list_foreign_variables() -> list[str]:
+    """Return the variables of this process that could change how Python runs a service."""
+    names = {name for name in os.environ if name.startswith("PYTHON")} - _INHERITED_PYTHON_VARIABLES
+    return [name for name in names if (name, os.environ[name]) != ("PYTHON_JIT", "0")]
+
+
+def _restart_without_foreign_settings() -> None:
+    """Replace this process if it has inherited settings that Python reads only at its start.
+
+    The JIT, perf's trampolines and lazy imports of compiled code all need new executable memory, which a module's
+    seccomp filter forbids. Others weaken a service, such as a fixed seed for hashes.
+    """
+    foreign = list_foreign_variables()
+    has_jit_by_default = sys._jit.is_enabled() and "PYTHON_JIT" not in os.environ  # noqa: SLF001 - documented
+    if foreign or has_jit_by_default:
+        environment = {name: value for name, value in os.environ.items() if name not in foreign}
+        os.execve(sys.executable, sys.orig_argv, environment | {"PYTHON_JIT": "0"})  # noqa: S606 - the same program
+
+
 def _run_on_linux() -> int:
+    if sys.argv[1:2] in (["serve"], ["open-backup-keys"]):
+        _restart_without_foreign_settings()
     match sys.argv[1:]:
         case ["serve", service, "--config", config, *supervisor] if (
             service in tuple(ServiceName) and len(supervisor) <= 1

@@ -127,6 +127,7 @@ def _start_fork(client: socket.socket, main: Callable[[], int]) -> Fork:
         if "KEYSTEAD_TEST_MEMORY_IS_A_DISK" in os.environ:  # a test without root has no other second file system
             import_module("keystead.host.volumes").MEMORY_FILE_SYSTEMS = frozenset()
         sys.argv = arguments
+        sys.orig_argv = [sys.executable, "-P", "-m", "keystead", *arguments[1:]]  # a service may restart itself
         _run(main)
     for descriptor in received:
         os.close(descriptor)

@@ -190,3 +190,14 @@ def test_boto3_works_over_tls(tmp_path: Path) -> None:
         while ssl.get_server_certificate(("127.0.0.1", port)) != certificate.read_text():
             time.sleep(0.05)
         assert client(certificate).decrypt(CiphertextBlob=sealed)["Plaintext"] == b"over TLS"
+
+
+@pytest.mark.essential
+@pytest.mark.real_processes
+def test_modules_serve_whatever_settings_of_python_they_are_given(tmp_path: Path) -> None:
+    """Their seccomp filter refuses the executable memory that the JIT and late imports need."""
+    variables = {"PYTHON_JIT": "1", "PYTHON_LAZY_IMPORTS": "all"}
+    with running_keystead(tmp_path / "data", environment=variables) as service:
+        kms = service.create_client()
+        key = kms.create_key()["KeyMetadata"]["KeyId"]
+        assert kms.decrypt(CiphertextBlob=kms.encrypt(KeyId=key, Plaintext=b"a")["CiphertextBlob"])["Plaintext"] == b"a"
