@@ -65,7 +65,7 @@ def create_released_certificate(host: str) -> tuple[bytes, bytes]:
 
 def is_accepted(server_context: ssl.SSLContext, trusted: bytes, host: str) -> bool:
     """Return whether a strict client completes a handshake with a server, in memory."""
-    context = ssl.create_default_context(cadata=trusted.decode())
+    context = ssl.create_default_context(cadata=trusted.decode())  # noqa: TID251
     context.verify_flags |= ssl.VERIFY_X509_STRICT
     to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(to_client, to_server, server_hostname=host)

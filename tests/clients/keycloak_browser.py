@@ -29,7 +29,7 @@ class Form(HTMLParser):
 
 
 def sign_in(ca_file, user, url):
-    browser = build_opener(HTTPSHandler(context=ssl.create_default_context(cafile=ca_file)), HTTPCookieProcessor())
+    browser = build_opener(HTTPSHandler(context=ssl.create_default_context(cafile=ca_file)), HTTPCookieProcessor())  # noqa: TID251
     body = None
     for _ in range(MAX_PAGES):
         with browser.open(url, body) as response:

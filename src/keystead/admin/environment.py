@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from keystead.host import endpoint, terminal
 from keystead.host.defaults import SHELL_DATA_VARIABLE
 from keystead.host.safe_paths import read_shared_file
+from keystead.primitives.tls import create_client_context
 
 _CA_BUNDLE_VARIABLE: Final = "AWS_CA_BUNDLE"
 _CERTIFICATE_PATTERN: Final = re.compile(rb"-BEGIN CERTIFICATE-+([^-]+)")
@@ -57,7 +58,7 @@ def _is_certificate_rejected(server: endpoint.Endpoint, bundle: Path) -> bool:
     """Try a handshake with this host's front end; return False if it does not run."""
     url = urlsplit(server.url)
     try:
-        context = ssl.create_default_context(cafile=bundle)
+        context = create_client_context(cafile=str(bundle))
     except OSError:
         return True
     context.check_hostname = False  # only the authority is in question, and nothing is sent

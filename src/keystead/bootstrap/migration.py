@@ -117,7 +117,7 @@ def _keep_old_files(domain: Path, own: Path, repository: str) -> None:
         shutil.copy(domain / domain_directory.DATA_FORMAT_LEVEL_FILE, copy / DOMAIN_DIRECTORY)
     with suppress(FileNotFoundError, PermissionError):  # only "keystead up" changes it
         shutil.copy(domain.parent / INSTALLATION_FILE, copy)
-    for path in copy.rglob("*"):
+    for path in presence.walk(copy):
         sync_with_parent(path)
     sync_with_parent(copy.rename(own / MIGRATION_COPY_DIRECTORY))
 

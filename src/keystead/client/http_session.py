@@ -18,6 +18,7 @@ from keystead.client.tls_advice import diagnose_closed_connection, suggest_tls_c
 from keystead.errors import UnreachableError
 from keystead.host.advice import get_layout
 from keystead.host.pem_files import open_pem_file
+from keystead.primitives.tls import disable_strict_checks_in_urllib3
 from keystead.transport.http.client import describe_proxy
 
 _RESPONSE_TIMEOUT_SECONDS: Final = 30
@@ -45,6 +46,7 @@ class HttpSession(URLLib3Session):  # type: ignore[misc]  # botocore has no type
             weakref.finalize(self, files.close)  # each new connection reads the bundle again
             with suppress(OSError):  # the first request reports it
                 ca_bundle = files.enter_context(open_pem_file(ca_bundle))
+        disable_strict_checks_in_urllib3()
         super().__init__(verify=ca_bundle or True, proxies=proxies, timeout=_RESPONSE_TIMEOUT_SECONDS)
 
     def send(self, request: Any) -> Any:  # noqa: ANN401

@@ -389,7 +389,7 @@ async def fetch_raw_response(host: str, port: int, path: str, context: ssl.SSLCo
 
 def create_loopback_tls_context() -> ssl.SSLContext:
     """Return a context for this host's own socket, whose certificate is for the public host name and is not checked."""
-    context = ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     return context

@@ -206,7 +206,7 @@ def _stat_certificate_files(files: Sequence[str]) -> list[tuple[int, int, int]]:
 
 def load_tls_context(certificate: str, key: str) -> ssl.SSLContext:
     """Return a server's TLS context, for TLS 1.2 or newer."""
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)  # noqa: TID251 - it verifies no certificate
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
 

@@ -28,7 +28,7 @@ def find_pages(name: str) -> list[str]:
     """Return the pages whose paths end with ``name``, as in a message or in a link. ``.md`` is optional."""
     root = _locate_manual()
     wanted = f"/{name.lstrip('./').removesuffix('.md')}.md"
-    pages = sorted(path.relative_to(root).as_posix() for path in (root / "docs").rglob("*.md"))
+    pages = sorted(path.relative_to(root).as_posix() for path in presence.walk(root / "docs"))
     return [page for page in pages if f"/{page}".endswith(wanted)]
 
 

@@ -11,7 +11,6 @@ gets the file attribute that makes every write synchronous.
 import asyncio
 import shutil
 import socket
-import ssl
 import sysconfig
 from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
@@ -41,6 +40,7 @@ from keystead.host.synchronous_files import are_writes_synchronous, enable_synch
 from keystead.host.system import HostDisk
 from keystead.primitives import presence
 from keystead.primitives.server_certificates import create_server_certificate
+from keystead.primitives.tls import create_client_context
 
 LOG_FILE: Final = LOG_DIRECTORY / f"{OBJECT_STORE_DIRECTORY.name}.log"
 FILER_SOCKET: Final = OBJECT_STORE_DIRECTORY / "filer.sock"
@@ -262,7 +262,7 @@ async def wait_until_usable(ports: Sequence[int]) -> None:
     after five seconds.
     """
     certificate = OBJECT_STORE_DIRECTORY / _CERTIFICATE_FILE
-    context = ssl.create_default_context(cafile=certificate)
+    context = create_client_context(cafile=str(certificate))
     context.load_cert_chain(certificate, OBJECT_STORE_DIRECTORY / _PRIVATE_KEY_FILE)
     port = dict(zip(_PORT_OPTIONS, ports, strict=True))
     while not (  # noqa: ASYNC110  # another process: there is no event to wait for

@@ -15,6 +15,8 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Final
 
+from keystead.primitives import presence
+
 # From <linux/fs.h>, for 64-bit x86 and ARM.
 _FS_IOC_GETFLAGS: Final = 0x80086601
 _FS_IOC_SETFLAGS: Final = 0x40086602
@@ -28,8 +30,8 @@ def enable_synchronous_writes(directory: Path) -> None:
 
     Files lack this attribute if an older version wrote them, or if they were copied here. Raises OSError.
     """
-    for parent, _, names in os.walk(directory):
-        for path in (Path(parent), *(Path(parent, name) for name in names)):
+    for path in (directory, *presence.walk(directory)):
+        if path.name != presence.LOST_AND_FOUND_DIRECTORY:
             with _open_descriptor(path) as descriptor:
                 _set_sync_flag_on_inode(descriptor)
     with _open_descriptor(directory.parent) as descriptor:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 LOST_AND_FOUND_DIRECTORY: Final = "lost+found"
 """The only content of a new file system. Only root may read it."""
@@ -58,6 +58,19 @@ def glob(directory: Path, pattern: str, *, skips_forbidden: bool = False) -> Ite
             yield path
         elif path.name != LOST_AND_FOUND_DIRECTORY:
             yield from glob(path, rest, skips_forbidden=skips_forbidden)
+
+
+def walk(directory: Path) -> Iterator[Path]:
+    """Yield all paths below a directory, each directory before its content. Symbolic links are not followed."""
+    for path in glob(directory, "*", skips_forbidden=directory.name == LOST_AND_FOUND_DIRECTORY):
+        yield path
+        if stat.S_ISDIR(_read_mode(path, follow_symlinks=False) or 0):
+            yield from walk(path)
+
+
+def raise_error(error: OSError) -> NoReturn:
+    """The ``onerror`` for ``os.walk`` and ``os.fwalk``, which otherwise skip what they cannot read."""
+    raise error
 
 
 def _read_mode(path: Path, *, follow_symlinks: bool = True) -> int | None:

@@ -18,6 +18,7 @@ from botocore.exceptions import BotoCoreError, ClientError, HTTPClientError
 from urllib3.exceptions import HTTPError
 
 from keystead.errors import PeerUnavailable
+from keystead.primitives.tls import disable_strict_checks_in_urllib3
 from keystead.transport.http.client import describe_proxy
 
 MAX_SINGLE_UPLOAD_BYTES: Final = 1024 * 1024 * 1024
@@ -80,6 +81,7 @@ class Bucket:
             request_checksum_calculation="when_required",
             response_checksum_validation="when_required",
         )
+        disable_strict_checks_in_urllib3()
         with convert_errors():
             session = botocore.session.Session(_WITHOUT_PROFILE if settings else None)
             if not settings and not ca_bundle:

@@ -10,6 +10,7 @@ import pytest
 from keystead.admin.environment import show_environment
 from keystead.host.endpoint import Endpoint, write_endpoint_file
 from tests.certificates import create_localhost_certificate
+from tests.private_authority import issue, serve_https
 
 
 @pytest.fixture
@@ -43,3 +44,13 @@ def test_any_other_certificate_is_tried_with_a_handshake(tmp_path, certificate_a
         write_endpoint_file(tmp_path, Endpoint(f"https://127.0.0.1:{listener.getsockname()[1]}", "us-east-1"))
         show_environment(tmp_path, as_json=False)
     assert ("does not trust" in capsys.readouterr().err) == ("keystead" not in trusted)
+
+
+def test_no_warning_is_given_for_an_authority_that_aws_clients_accept(tmp_path, monkeypatch, capsys):
+    root = issue("root")
+    monkeypatch.setenv("AWS_CA_BUNDLE", str(tmp_path / "bundle"))
+    (tmp_path / "bundle").write_text(root.pem)
+    with serve_https(root, tmp_path) as (port, _):
+        write_endpoint_file(tmp_path, Endpoint(f"https://localhost:{port}", "us-east-1"))
+        show_environment(tmp_path, as_json=True)
+    assert "does not trust" not in capsys.readouterr().err

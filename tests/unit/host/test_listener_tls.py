@@ -21,7 +21,7 @@ def create_certificate_and_key(folder: Path) -> tuple[Path, Path]:
 
 def fetch_served_certificate(server: ssl.SSLContext, name: str | None) -> str:
     """Return the certificate that a client receives, with or without a server name."""
-    trusting = ssl.create_default_context()
+    trusting = ssl.create_default_context()  # noqa: TID251
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = trusting.wrap_bio(to_client, to_server, server_hostname=name)

@@ -122,7 +122,7 @@ def test_a_start_waits_until_objects_can_be_read(tmp_path: Path, monkeypatch: py
         writer.close()
 
     async def start() -> None:
-        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=OBJECT_STORE_DIRECTORY / "certificate.pem")
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=OBJECT_STORE_DIRECTORY / "certificate.pem")  # noqa: TID251
         context.load_cert_chain(OBJECT_STORE_DIRECTORY / "certificate.pem", OBJECT_STORE_DIRECTORY / "key.pem")
         context.verify_mode = ssl.CERT_REQUIRED
         async with (

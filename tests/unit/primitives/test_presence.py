@@ -1,15 +1,15 @@
 """What cannot be read does not pass for absent."""
 
+import ast
 import errno
 import os
 import re
-from pathlib import Path
 
 import pytest
 
-import keystead
 from keystead.host.data_directory import DataDirectory
 from keystead.primitives import presence
+from tests.acceptance.service import REPOSITORY
 
 QUESTIONS = (presence.exists, presence.is_file, presence.is_dir, presence.is_symlink)
 
@@ -80,15 +80,45 @@ def test_the_root_of_a_volume_can_be_searched_without_root(tree, monkeypatch):
     assert len(list(presence.glob(tree, "*/audit/*.log"))) == 3
 
 
+def test_a_walk_finds_hidden_files_and_follows_no_link(tree):
+    assert sorted(presence.walk(tree)) == sorted(tree.rglob("*"))
+
+
+def test_a_failing_disk_does_not_shorten_a_walk(tree, monkeypatch):
+    fail_below(monkeypatch, tree / "b/audit", errno.EIO)
+    with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+        list(presence.walk(tree))
+
+
+def test_the_root_of_a_volume_can_be_walked_without_root(tree, monkeypatch):
+    (tree / "lost+found").mkdir()
+    fail_below(monkeypatch, tree / "lost+found", errno.EACCES)
+    assert tree / "lost+found" in list(presence.walk(tree))
+
+
 def test_a_data_directory_on_a_failing_disk_does_not_pass_for_a_new_one(tmp_path, monkeypatch):
     fail_below(monkeypatch, tmp_path, errno.EIO)
     with pytest.raises(OSError, match=os.strerror(errno.EIO)):
         DataDirectory(tmp_path).read_installation()
 
 
+def read_shipped_programs():
+    """The scripts in ``deploy`` and the chart's templates contain Python too."""
+    paths = [*(REPOSITORY / "src").rglob("*.py"), *(REPOSITORY / "deploy/helm").rglob("*")]
+    paths += [*(REPOSITORY / "deploy/systemd").iterdir(), *(REPOSITORY / "deploy").rglob("*.py")]
+    return [path.read_text() for path in paths if path.is_file() and path.suffix != ".pyc"]
+
+
 def test_the_program_does_not_ask_the_methods_that_hide_errors():
     names = "exists|is_file|is_dir|is_symlink"
-    hiding = re.compile(rf"\.({names})\((\)|follow_symlinks)|\bPath\.({names})\b|(?<!presence)(?<!glob)\.glob\(")
-    sources = Path(keystead.__file__).parent.rglob("*.py")
-    found = [line for path in sources for line in path.read_text().splitlines() if hiding.search(line)]
+    hiding = re.compile(rf"\.({names})\((\)|follow_symlinks)|\bPath\.({names})\b|(?<!presence)\.r?glob\(")
+    found = [line for text in read_shipped_programs() for line in text.splitlines() if hiding.search(line)]
     assert found == [], "use keystead.primitives.presence"
+
+
+def test_each_other_walk_of_the_program_says_what_to_do_about_errors():
+    trees = [ast.parse(text) for text in read_shipped_programs() if re.search(r"(?<!presence)\.f?walk\(", text)]
+    calls = [ast.unparse(node) for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Call)]
+    walks = [call for call in calls if re.match(r"(?!presence)[\w.]+\.f?walk\(", call)]
+    assert walks
+    assert [call for call in walks if not re.search("on_?error=", call)] == []

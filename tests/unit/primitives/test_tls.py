@@ -1,72 +1,27 @@
 """Servers' certificates are verified without the two flags that Python sets by default."""
 
-import datetime as dt
 import ssl
+import subprocess
+import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from urllib3.util import ssl_
 
+from keystead.client.http_session import HttpSession
 from keystead.primitives.tls import create_client_context
 from keystead.transport.http.client import HttpClient
+from keystead.transport.s3 import Bucket
+from tests.private_authority import Identity, create_server_context, issue, serve_https
 
 HOST = "db.example"
 
 
-class Identity(NamedTuple):
-    certificate: x509.Certificate
-    key: ec.EllipticCurvePrivateKey
-
-    @property
-    def pem(self) -> str:
-        return self.certificate.public_bytes(serialization.Encoding.PEM).decode()
-
-
-@pytest.fixture(autouse=True)
-def python_3_13_defaults(monkeypatch: pytest.MonkeyPatch) -> None:
-    create_default_context = ssl.create_default_context
-
-    def create_context(**options: Any) -> ssl.SSLContext:
-        context = create_default_context(**options)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", create_context)
-    monkeypatch.setattr(ssl, "_create_default_https_context", create_context)
-
-
-def issue(name: str, issuer: Identity | None = None, *, is_authority: bool = True) -> Identity:
-    """Issue a certificate without keyUsage and key identifiers, as many private authorities do."""
-    key = ec.generate_private_key(ec.SECP256R1())
-    subject = x509.Name.from_rfc4514_string(f"CN={name}")
-    certificate = (
-        x509.CertificateBuilder()
-        .subject_name(subject)
-        .issuer_name(issuer.certificate.subject if issuer else subject)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(dt.datetime(2020, 1, 1, tzinfo=dt.UTC))
-        .not_valid_after(dt.datetime(2120, 1, 1, tzinfo=dt.UTC))
-        .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
-        .sign(issuer.key if issuer else key, hashes.SHA256())
-    )
-    return Identity(certificate, key)
-
-
 def connect(context: ssl.SSLContext, issuer: Identity, folder: Path, host: str = HOST) -> None:
     """Perform a handshake with a server whose certificate for HOST comes from ``issuer``."""
-    identity = issue(HOST, issuer, is_authority=False)
-    key = identity.key.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
-    (folder / "server.pem").write_text(key.decode() + identity.pem + issuer.pem)
-    server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    server_context.load_cert_chain(folder / "server.pem")
+    server_context = create_server_context(HOST, issuer, folder)
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(to_client, to_server, server_hostname=host)
     for end in (client, server_context.wrap_bio(to_server, to_client, server_side=True)):
@@ -103,3 +58,43 @@ def test_the_http_client_uses_the_same_rules_by_default() -> None:
     assert context.verify_flags == ssl.VERIFY_X509_TRUSTED_FIRST
     assert context.verify_mode == ssl.CERT_REQUIRED
     assert context.check_hostname
+
+
+@pytest.mark.parametrize(
+    "create_client",
+    [
+        lambda: HttpSession("https://localhost", None),
+        lambda: Bucket("bucket", 1, 1, region_name="r", aws_access_key_id="a", aws_secret_access_key="s"),
+    ],
+    ids=["KMS", "S3"],
+)
+def test_botocore_gets_a_context_for_proxies_that_accepts_such_an_authority(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, create_client: Any
+) -> None:
+    monkeypatch.setattr(ssl_, "VERIFY_X509_STRICT", ssl.VERIFY_X509_STRICT)
+    create_client()
+    root, context = issue("root"), ssl_.create_urllib3_context()
+    context.load_verify_locations(cadata=root.pem)
+    connect(context, root, tmp_path)
+
+
+SEND_TRACE = """
+import os
+from keystead.bootstrap.runtime import tracing
+from keystead.services.frontend import tracing as spans
+spans.TracedApplication = lambda _, tracer: tracer
+tracing.build_traced_application(None, os.environ, print).start_span("request").end()
+"""
+
+
+@pytest.mark.slow
+def test_traces_reach_a_collector_of_such_an_authority(tmp_path: Path) -> None:
+    root = issue("root")
+    (tmp_path / "ca.pem").write_text(root.pem)
+    with serve_https(root, tmp_path) as (port, requests):
+        variables = {
+            "OTEL_EXPORTER_OTLP_ENDPOINT": f"https://localhost:{port}",
+            "OTEL_EXPORTER_OTLP_CERTIFICATE": str(tmp_path / "ca.pem"),
+        }
+        subprocess.run([sys.executable, "-c", SEND_TRACE], env=variables, check=True)
+    assert requests == ["POST /v1/traces"]

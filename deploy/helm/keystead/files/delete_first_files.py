@@ -19,7 +19,10 @@ POLL_INTERVAL_SECONDS = 5
 
 def call(method: str, path: str) -> dict[str, Any]:
     """Send a request about an object of this namespace, and return the answer; empty if there is no such object."""
-    tls = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+    # The default context demands extensions, such as keyUsage, that the authorities of many clusters lack.
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # like kubectl, trust an intermediate authority
+    tls.load_verify_locations(ACCOUNT / "ca.crt")
     host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
     connection = http.client.HTTPSConnection(host, port, timeout=30, context=tls)
     try:

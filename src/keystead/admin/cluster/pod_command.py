@@ -50,7 +50,7 @@ def run_command(pipe: Pipe, data: Path, request: CommandRequest, run_cli: Callab
         ):
             status = run_cli([_move_path(argument, request.paths, root) for argument in request.arguments])
         # The operator's computer writes its own ignore file, and would refuse one from a pod.
-        paths = [path for path in root.rglob("*") if presence.is_file(path) and path.name != GIT_IGNORE_FILE]
+        paths = [path for path in presence.walk(root) if presence.is_file(path) and path.name != GIT_IGNORE_FILE]
         files = {f"/{path.relative_to(root)}": path.read_bytes() for path in paths}
     written = {name: content for name, content in files.items() if request.files.get(name) != content}
     # A profile names its certificate file by an absolute path.

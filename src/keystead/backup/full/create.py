@@ -379,7 +379,7 @@ def _read_files(directory: Path) -> dict[Path, bytes]:
 
 
 def _list_files(directory: Path) -> list[Path]:
-    return sorted(path for path in directory.rglob("*") if _is_included_file(path))
+    return sorted(path for path in presence.walk(directory) if _is_included_file(path))
 
 
 def _is_included_directory(path: Path) -> bool:

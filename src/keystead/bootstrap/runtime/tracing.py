@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from keystead.host import traces
+from keystead.primitives.tls import disable_strict_checks_in_urllib3
 from keystead.services.frontend.application import KmsApplication
 from keystead.transport.http.messages import HttpApplication
 
@@ -34,6 +35,7 @@ def build_traced_application(
     resource = Resource.create()
     if str(resource.attributes[SERVICE_NAME]).startswith("unknown_service"):
         resource = resource.merge(Resource({SERVICE_NAME: "keystead"}))
+    disable_strict_checks_in_urllib3()
     provider = TracerProvider(resource=resource)
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     return TracedApplication(build_application, provider.get_tracer("keystead"))

@@ -59,7 +59,8 @@ def list_old_data_directories(folder: Path) -> list[OldDataDirectory]:
 def measure_directory_size(directory: Path) -> int:
     """Return the total size in bytes of all files below a directory; 0 if the directory does not exist."""
     size = 0
-    for parent, _, names in os.walk(directory):
+    # An old copy on a damaged part of the disk must not stop the database from getting a new one.
+    for parent, _, names in os.walk(directory, onerror=lambda _: None):
         for name in names:
             with suppress(FileNotFoundError):
                 size += Path(parent, name).lstat().st_size

@@ -41,7 +41,7 @@ def provider(certificate: tuple[Path, Path]) -> Iterator[IdentityProvider]:
 @pytest.fixture
 def issuers(provider: IdentityProvider, certificate: tuple[Path, Path]) -> IssuerClient:
     """Return what may ask the provider, and trusts its certificate."""
-    tls = ssl.create_default_context(cafile=str(certificate[0]))
+    tls = ssl.create_default_context(cafile=str(certificate[0]))  # noqa: TID251
     return IssuerClient([provider.url.removeprefix("https://").upper()], tls, time.monotonic)
 
 
@@ -81,7 +81,7 @@ def test_only_listed_hosts_with_valid_certificates_are_queried(provider: Identit
     host = provider.url.removeprefix("https://")
     for hosts, message in ([], "may not contact"), ([host], "certificate"):
         with pytest.raises(PeerUnavailable, match=message):
-            IssuerClient(hosts, ssl.create_default_context(), time.monotonic).fetch_key_set(provider.url)
+            IssuerClient(hosts, ssl.create_default_context(), time.monotonic).fetch_key_set(provider.url)  # noqa: TID251
     assert provider.asked == []
 
 
@@ -114,7 +114,7 @@ def test_the_authentication_service_gets_keys_or_the_reason(
 
 
 def create_client(certificate: tuple[Path, Path], token_files: dict[str, str], *hosts: str) -> IssuerClient:
-    return IssuerClient(hosts, ssl.create_default_context(cafile=certificate[0]), time.monotonic, token_files)
+    return IssuerClient(hosts, ssl.create_default_context(cafile=certificate[0]), time.monotonic, token_files)  # noqa: TID251
 
 
 def test_requests_name_the_program_and_the_media_type_of_key_sets(

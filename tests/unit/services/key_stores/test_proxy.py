@@ -49,7 +49,7 @@ def proxy(tmp_path: Path) -> Iterator[Proxy]:
 
 def make_proxy_client(proxy: Proxy, timeout: float = 30.0) -> XksBackend:
     """Return a client that trusts the proxy's certificate."""
-    tls = ssl.create_default_context(cadata=proxy.certificate.read_text())
+    tls = ssl.create_default_context(cadata=proxy.certificate.read_text())  # noqa: TID251
     addresses = {"localhost": ("127.0.0.1", proxy.port), "127.0.0.1": ("127.0.0.1", proxy.port)}
     return XksBackend(addresses, tls, timeout, SettableClock())
 
@@ -274,7 +274,7 @@ def test_a_slow_proxy_times_out(tmp_path: Path) -> None:
     """It accepts the connection, and never responds."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         addresses = {"localhost": ("127.0.0.1", silent.getsockname()[1])}
-        client = XksBackend(addresses, ssl.create_default_context(), 0.02, SettableClock())
+        client = XksBackend(addresses, ssl.create_default_context(), 0.02, SettableClock())  # noqa: TID251
         with pytest.raises(KeyStoreError) as caught:
             encrypt_at_proxy(client)
     assert caught.value.codes is KeyStoreFailure.LATE.value
@@ -305,7 +305,7 @@ def test_a_malformed_http_response_is_abandoned(tmp_path: Path, sent: bytes) -> 
         server = Thread(target=answer, args=(listener,), daemon=True)
         server.start()
         addresses = {"localhost": ("127.0.0.1", listener.getsockname()[1])}
-        trusted = ssl.create_default_context(cadata=certificate.read_text())
+        trusted = ssl.create_default_context(cadata=certificate.read_text())  # noqa: TID251
         with pytest.raises(KeyStoreError) as caught:
             encrypt_at_proxy(XksBackend(addresses, trusted, 30.0, SettableClock()))
         assert caught.value.codes is KeyStoreFailure.UNREADABLE.value

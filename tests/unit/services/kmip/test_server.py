@@ -141,7 +141,7 @@ def test_a_registered_certificate_outlives_the_issuer_that_its_client_sends_alon
 
 def test_a_client_without_a_certificate_is_refused(listener):
     files = listener.add_client()
-    assert not is_served(files, context=ssl.create_default_context(cafile=files.authority))
+    assert not is_served(files, context=ssl.create_default_context(cafile=files.authority))  # noqa: TID251
 
 
 def test_a_new_certificate_works_at_once_and_a_revoked_one_loses_its_connections(listener):
@@ -153,7 +153,7 @@ def test_a_new_certificate_works_at_once_and_a_revoked_one_loses_its_connections
 
 
 def test_no_client_connects_until_the_certificates_have_been_listed(listener):
-    waiting = TrustedClientCertificates(listener.list_certificates, ssl.create_default_context)
+    waiting = TrustedClientCertificates(listener.list_certificates, ssl.create_default_context)  # noqa: TID251
     listener.registered = None
 
     async def connect():

@@ -22,7 +22,7 @@ def echo_scheme(request: HttpRequest, client: Responder) -> None:
 
 
 def _make_tls_context(certificate: tuple[Path, Path]) -> ssl.SSLContext:
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)  # noqa: TID251
     context.load_cert_chain(*certificate)
     return context
 
@@ -158,7 +158,7 @@ def test_a_request_over_tls_is_known_as_secure(tmp_path: Path) -> None:
         listener = socket.create_server(("127.0.0.1", 0))
         server = HttpServer(echo_scheme, HostClock(), context)
         running = asyncio.create_task(server.serve(listener))
-        trusting = ssl.create_default_context(cafile=certificate[0])
+        trusting = ssl.create_default_context(cafile=certificate[0])  # noqa: TID251
         port = listener.getsockname()[1]
         reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=trusting, server_hostname="localhost")
         writer.write(REQUEST.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n"))

@@ -64,7 +64,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
                     _start_journal_epoch(region / SQLITE_FILE)
                 for path in (region / DOMAIN_DIRECTORY).iterdir():
                     path.chmod(_PUBLIC_FILE_MODE)
-            for path in [*restored.rglob("*"), restored]:
+            for path in [*presence.walk(restored), restored]:
                 sync_with_parent(path)
             _require_empty(data)  # again, because another restore may have finished first
             if parent == data:
@@ -82,7 +82,7 @@ def move_scratch(scratch: Scratch, directory: Path) -> None:
     """Put an unpacked backup into a directory on the disk of its database; raises OSError."""
     directory.parent.mkdir(mode=0o700, exist_ok=True)
     (scratch.directory / SQLITE_FILE).unlink()
-    for path in sorted([scratch.directory, *scratch.directory.rglob("*")]):
+    for path in sorted([scratch.directory, *presence.walk(scratch.directory)]):
         copy = directory / path.relative_to(scratch.directory)
         if presence.is_dir(path):
             copy.mkdir(mode=0o700, exist_ok=True)

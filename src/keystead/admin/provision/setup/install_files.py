@@ -41,10 +41,10 @@ def take_ownership(incoming: Path) -> None:
         raise ForbiddenError(f"{incoming} is a symbolic link", "replace the link with the directory that it points to")
     if not presence.exists(incoming):
         return
-    for _, _, _, descriptor in os.fwalk(incoming):
+    for _, _, _, descriptor in os.fwalk(incoming, onerror=presence.raise_error):
         os.fchown(descriptor, os.geteuid(), os.getegid())
         os.fchmod(descriptor, 0o700)
-    for path, subdirectories, names, descriptor in os.fwalk(incoming):
+    for path, subdirectories, names, descriptor in os.fwalk(incoming, onerror=presence.raise_error):
         for name in (*subdirectories, *names):
             if _is_unsafe_entry(os.stat(name, dir_fd=descriptor, follow_symlinks=False)):
                 raise ForbiddenError(

@@ -313,7 +313,7 @@ def test_a_certificate_can_be_made(root: Path) -> None:
     certificate, key = (root / str(one).removeprefix("/") for one in (configuration.tls_cert, configuration.tls_key))
     assert (read_file_mode(certificate), read_file_mode(key)) == (0o644, 0o600)
     context = ReloadableCertificate(str(certificate), str(key)).context
-    trusting = ssl.create_default_context(cafile=str(certificate))
+    trusting = ssl.create_default_context(cafile=str(certificate))  # noqa: TID251
     trusting.verify_flags |= ssl.VERIFY_X509_STRICT
     perform_tls_handshake(context, trusting, "localhost")
     perform_tls_handshake(context, trusting, "127.0.0.1")

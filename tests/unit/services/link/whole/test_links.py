@@ -143,7 +143,7 @@ def test_a_stranger_gets_nothing(tmp_path: Path) -> None:
             certificate, key = create_localhost_certificate(tmp_path)
             contexts = []
             for with_certificate in (False, True):
-                context = ssl.create_default_context(cafile=certificate)
+                context = ssl.create_default_context(cafile=certificate)  # noqa: TID251
                 context.check_hostname = False
                 context.verify_mode = ssl.CERT_NONE
                 if with_certificate:
