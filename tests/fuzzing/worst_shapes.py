@@ -104,6 +104,7 @@ def _list_json_shapes(start, end):
         "many numbers": repeat(start + b"[", b"0,", b"0]" + end),
         "many strings": repeat(start + b"[", b'"ab",', b'""]' + end),
         "many objects": repeat(start + b"[", b"{},", b"{}]" + end),
+        "brackets in and between strings": repeat(start + b"[", b'"["]', b"]" + end),
         "many names": number(start + b"{", b'"%x":"",', b'"":0}' + end),
         "repeated name": repeat(start + b"{", b'"a":"",', b'"a":""}' + end),
         "long name": repeat(start + b'{"', b"a", b'":0}' + end),
