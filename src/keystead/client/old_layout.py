@@ -71,7 +71,8 @@ def _find_output_of_removed_input(layout: Layout, path: str) -> str | None:
     if os.path.lexists(layout.locate_tree(path)):
         return None
     parent = os.path.dirname(os.path.abspath(path))
-    for directory, subdirectories, names in os.walk(layout.directory):
+    # The job itself reports an output directory that it cannot use.
+    for directory, subdirectories, names in os.walk(layout.directory, onerror=lambda _: None):
         if directory == layout.directory:
             own = [name for name in subdirectories if name != LOST_AND_FOUND_DIRECTORY and not name.startswith(".")]
             if not all(os.path.isdir(os.path.join(path, name)) for name in own):
