@@ -183,7 +183,7 @@ def describe_rotation(
         stage=rotation.stage.name,
         cause=rotation.cause.name,
         begun_date=to_api_timestamp(rotation.begun),
-        is_paused=rotation.paused,
+        is_paused=rotation.is_paused,
         rewrapped_keys=rotation.rewrapped,
         remaining_keys=backlog.keys,
         keys_per_second=rate,

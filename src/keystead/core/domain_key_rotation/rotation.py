@@ -130,6 +130,16 @@ class Rotation(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the rotation has work left, which is the case in every stage except those in FINAL_STAGES."""
         return self.stage not in FINAL_STAGES
 
+    @property
+    def is_paused(self) -> bool:
+        """Whether the rotation waits for an operator to resume it. A pause ends with its rotation."""
+        return self.paused and self.is_unfinished
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether an operator has paused or aborted the rotation."""
+        return self.is_paused or self.stage is RotationStage.ABORTED
+
     def apply_event(self, event: RotationEvent) -> Rotation:
         """Return the rotation after an event; raises RotationDenied if the event is impossible at this stage."""
         next_stage = TRANSITIONS.get((self.stage, event))

@@ -94,7 +94,7 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
     done: NonNegativeInt
     """Number of rewrapped keys."""
     left: NonNegativeInt
-    """Keys that still have to be rewrapped."""
+    """Keys that still have to be rewrapped, or that an aborted rotation has not rewrapped."""
     left_behind: NonNegativeInt
     """Keys that are left under an old domain key because they are being shredded."""
     rate: NonNegativeInt

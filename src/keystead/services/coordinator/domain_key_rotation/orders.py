@@ -65,11 +65,10 @@ class RotationCommandHandler:
 
     async def read_status(self) -> coordination.RotationStatus:
         """Return the status of the latest rotation; raises RepositoryError."""
-        rotation = await self._rotations.get_latest()
+        rotation, left = await self._rotator.read_progress()
         state, _ = self._ledger.installed
         listed = [DomainKeyId(entry.id) for entry in state.domain_keys]
         usages = zip(listed, await self._rotations.list_usage(listed), strict=True)
-        pace = self._rewrapper.pace
         return coordination.RotationStatus(
             domain=state.domain_id,
             number=0 if rotation is None else rotation.number,
@@ -77,12 +76,12 @@ class RotationCommandHandler:
             stage="" if rotation is None else rotation.stage.name.lower(),
             cause="" if rotation is None else rotation.cause.name.lower(),
             begun=0 if rotation is None else rotation.begun,
-            paused=rotation is not None and rotation.paused,
+            paused=rotation is not None and rotation.is_paused,
             limit=0 if rotation is None else rotation.limit,
             done=0 if rotation is None else rotation.rewrapped,
-            left=pace.remaining_keys if rotation is not None and rotation.is_unfinished else 0,
+            left=left,
             left_behind=self._rotator.remaining.left_behind,
-            rate=pace.rate,
+            rate=0 if rotation is not None and rotation.is_stopped else self._rewrapper.pace.rate,
             old=() if rotation is None else rotation.old,
             new=_find_new_domain_key(rotation, listed),
             obstacles=await self._rotator.list_reasons_to_keep_old_keys(),

@@ -50,6 +50,8 @@ _MAX_REPORTED_KEYS: Final = 8
 """Maximum number of rejected keys to name in the status."""
 _THROTTLE_DURATION_SECONDS: Final = 0.1
 """Modules count as busy for this long after a customer's request."""
+_MAX_SLEEP_SECONDS: Final = 0.1
+"""A low limit makes a page wait for minutes. A pause, an abort or another limit takes effect after this time."""
 
 
 class RewrapRateLimiter:
@@ -61,7 +63,8 @@ class RewrapRateLimiter:
         self.remaining_keys = 0
         """The number of keys still to rewrap, as far as known."""
         self._clock = clock
-        self._free_at = 0.0
+        self._turn = asyncio.Lock()
+        self._last_start, self._last_count = -inf, 0
         self._recent: deque[tuple[float, int]] = deque()
 
     @property
@@ -76,15 +79,19 @@ class RewrapRateLimiter:
         self._recent.append((self._clock.monotonic(), count))
         self._discard_old_counts()
 
-    async def acquire(self, count: int) -> None:
-        """Wait until the rate limit allows this many more keys."""
-        if not self.limit:
-            return
-        now = self._clock.monotonic()
-        begin = max(now, self._free_at)
-        self._free_at = begin + count / self.limit
-        if begin > now:
-            await asyncio.sleep(begin - now)
+    async def acquire(self, count: int, may_continue: Callable[[], bool]) -> bool:
+        """Wait until the rate limit allows this many more keys. Return False as soon as ``may_continue`` does."""
+        arrival = self._clock.monotonic()
+        async with self._turn:
+            while may_continue():
+                start = max(arrival, self._last_start + self._last_count / self.limit) if self.limit else arrival
+                remaining = start - self._clock.monotonic()
+                if remaining > 0:
+                    await asyncio.sleep(min(remaining, _MAX_SLEEP_SECONDS))
+                if remaining <= _MAX_SLEEP_SECONDS:
+                    self._last_start, self._last_count = start, count
+                    return may_continue()
+        return False
 
     def _discard_old_counts(self) -> None:
         oldest = self._clock.monotonic() - _RATE_WINDOW_SECONDS
@@ -304,13 +311,18 @@ class Rewrapper:
         async with asyncio.TaskGroup() as tasks:
             pages = KeyPaginator(self._reader, domain_key, may_continue, tasks)
             for _ in range(_WORKERS_PER_MODULE * modules):
-                tasks.create_task(self._run_worker(pages, module_slots, storage))
+                tasks.create_task(self._run_worker(pages, may_continue, module_slots, storage))
 
     async def _run_worker(
-        self, pages: KeyPaginator, module_slots: asyncio.Semaphore, storage: RewrappedRecordWriter
+        self,
+        pages: KeyPaginator,
+        may_continue: Callable[[], bool],
+        module_slots: asyncio.Semaphore,
+        storage: RewrappedRecordWriter,
     ) -> None:
         while page := await pages.next_page(choose_batch_size(self._measure_idle_seconds())):
-            await self.pace.acquire(len(page))
+            if not await self.pace.acquire(len(page), may_continue):
+                return
             outcomes = await self._rewrap(page, module_slots)
             rewrapped = []
             for record, outcome in zip(page, outcomes, strict=True):

@@ -46,6 +46,8 @@ from keystead.services.coordinator.installation.ledger import DomainTokenInstall
 
 _MAX_CONFIRMATION_ATTEMPTS: Final = 3
 """Sessions with modules take a moment to begin, after a start or a jump of the clock."""
+_STOP_TIMEOUT_SECONDS: Final = 2.0
+"""How long a status waits for the last pages of a stopped rotation. Clients wait five seconds for the status."""
 POLL_INTERVAL_SECONDS: Final = 1.0
 """Polling detects changes that nothing signals, such as elapsed time and the number of remaining keys."""
 
@@ -104,6 +106,9 @@ class Rotator:
         self._report = report
         self._policy = policy
         self._lock = asyncio.Lock()
+        self._pass_lock = asyncio.Lock()
+        """Held during a pass over the keys."""
+        self._counted_while_stopped: Rotation | None = None
         self._wake = asyncio.Event()
         self._reason = ""
         self._has_reported_pause = False
@@ -185,6 +190,21 @@ class Rotator:
             if after.stage is not before.stage:
                 self._report("rotation_advanced", number=after.number, stage=after.stage.name.lower())
         self._wake.set()
+
+    async def read_progress(self) -> tuple[Rotation | None, int]:
+        """Return the latest rotation, and the number of keys that it has not rewrapped; raises RepositoryError.
+
+        After a pause or an abort, this waits until the pages that modules have already received are stored.
+        """
+        rotation = await self._rotations.get_latest()
+        if rotation is not None and rotation.is_stopped and rotation != self._counted_while_stopped:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_STOP_TIMEOUT_SECONDS), self._pass_lock:
+                    rotation = await self._rotations.get_latest() or rotation
+            await self._count_remaining_keys(rotation)
+            self._counted_while_stopped = rotation
+        has_keys_left = rotation is not None and (rotation.is_unfinished or rotation.is_stopped)
+        return rotation, self._rewrapper.pace.remaining_keys if has_keys_left else 0
 
     async def read_schedule(self) -> RotationSchedule:
         """Return what decides when the next rotation begins, and whether it will wait for a quorum."""
@@ -285,7 +305,8 @@ class Rotator:
 
     async def _run_step(self) -> bool:
         """Do the next step; return whether to continue immediately."""
-        rotation = self.rotation = await self._rotations.get_latest()
+        async with self._lock:  # or a slow read could undo a pause or an abort in ``self.rotation``
+            rotation = self.rotation = await self._rotations.get_latest()
         if rotation is None or not rotation.is_unfinished:
             return await self._begin_if_due(rotation)
         self._rewrapper.pace.limit = rotation.limit
@@ -380,7 +401,8 @@ class Rotator:
             now = self.rotation
             return now is not None and not now.paused and (now.number, now.stage) == (rotation.number, rotation.stage)
 
-        await self._rewrapper.run_pass(rotation.number, rotation.old, may_continue)
+        async with self._pass_lock:
+            await self._rewrapper.run_pass(rotation.number, rotation.old, may_continue)
         if refused := self._rewrapper.rejected_count:
             retired = self._coordinator.ledger.installed[0].retired_key_ids.intersection(rotation.old)
             keys = " ".join(self._rewrapper.rejected_keys)

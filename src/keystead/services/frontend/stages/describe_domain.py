@@ -92,7 +92,7 @@ class DescribeDomainStage:
             rotation, rate = await self._measure_key_rotation_speed(rotation)
         backlog = (
             await self._progress.read_rotation_backlog(rotation)
-            if rotation.is_unfinished
+            if rotation.is_unfinished or rotation.is_stopped
             else domain_description.RotationBacklog()
         )
         return domain_description.describe_rotation(rotation, self._domain.state, backlog, rate, self._clock.now())

@@ -28,7 +28,7 @@ def test_the_limit_holds_for_all_workers_together(limit: int) -> None:
         async def work() -> None:
             nonlocal begun
             while True:
-                await pace.acquire(64)
+                await pace.acquire(64, lambda: True)
                 begun += 64
 
         workers = [asyncio.create_task(work()) for _ in range(4)]
@@ -42,13 +42,27 @@ def test_the_limit_holds_for_all_workers_together(limit: int) -> None:
     assert begun <= 10 * limit + 64
 
 
+def test_a_waiting_page_follows_a_higher_limit() -> None:
+    async def scenario() -> bool:
+        pace = make_rate_limiter()
+        pace.limit = 1
+        await pace.acquire(64, lambda: True)
+        waiting = asyncio.create_task(pace.acquire(64, lambda: True))
+        await asyncio.sleep(1)
+        pace.limit = 64
+        await asyncio.sleep(1)
+        return waiting.done()
+
+    assert simulate(scenario, 1)
+
+
 def test_without_a_limit_nothing_waits() -> None:
     """Every page starts at once."""
 
     async def scenario() -> float:
         pace = make_rate_limiter()
         for _ in range(1000):
-            await pace.acquire(64)
+            await pace.acquire(64, lambda: True)
         return asyncio.get_running_loop().time()
 
     assert simulate(scenario, 1) == pytest.approx(0)

@@ -255,7 +255,7 @@ def test_each_command_is_executed_once_and_only_for_its_rotation() -> None:
 @pytest.mark.parametrize(("action", "stage"), [(RotationAction.PAUSE, "resealing"), (RotationAction.ABORT, "aborted")])
 @pytest.mark.slow
 def test_a_paused_or_aborted_rotation_stops_immediately(action: RotationAction, stage: str) -> None:
-    """Frames in progress are stored, and no other frame starts."""
+    """Frames in progress are stored before the answer, and those that wait for the rate limit never start."""
 
     async def scenario(world: CoordinationWorld) -> None:
         rotation, keys = await start_rotation_scenario(world), 10 * KEYS_PER_BATCH_WHILE_BUSY
@@ -265,11 +265,25 @@ def test_a_paused_or_aborted_rotation_stops_immediately(action: RotationAction, 
         await rotation.send_command(RotationAction.THROTTLE, limit=KEYS_PER_BATCH_WHILE_BUSY)
         await rotation.install(AddDomainKey())
         await rotation.wait_for_stage("resealing")
-        await rotation.send_command(action)
+        await asyncio.sleep(0.5)
+        answer = await rotation.send_command(action)
         await asyncio.sleep(60)
         status = await rotation.handler.read_status()
-        assert status.stage == stage
-        assert 0 < status.done < keys
+        assert (status.stage, status.done, status.left) == (stage, answer.done, answer.left)
+        assert 0 < status.done == keys - status.left < keys
+
+    run_coordination_scenario(scenario)
+
+
+def test_a_pause_ends_with_its_rotation() -> None:
+    """Otherwise ``keystead status --check`` would fail, and no command could resume the rotation."""
+
+    async def scenario(world: CoordinationWorld) -> None:
+        rotation = await start_rotation_scenario(world)
+        await rotation.install(AddDomainKey())
+        await rotation.send_command(RotationAction.BEGIN)
+        assert (await rotation.send_command(RotationAction.PAUSE)).paused
+        assert not (await rotation.send_command(RotationAction.ABORT)).paused
 
     run_coordination_scenario(scenario)
 
