@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from keystead.core.audit import archiving
-from keystead.core.audit.writing import MAX_OPEN_FILE_AGE_MS
+from keystead.core.audit.file_schedule import MAX_OPEN_FILE_AGE_MS
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.errors import PeerUnavailable
 from keystead.primitives.openssh import OperatorKey

@@ -32,7 +32,7 @@ class ArchivableTrail(Protocol):
         """Number of the newest audit file that will not change again; 0 if there is none."""
 
     def rotate_file_if_old(self, now: int) -> None:
-        """Close the current audit file for writing if its first record is more than a minute old.
+        """Close the current audit file for writing if it is due for the archive.
 
         Raises NotWrittenDown if writing to the disk fails.
         """

@@ -6,12 +6,15 @@ If files are removed or damaged, the audit trail continues in a new file, and re
 
 from collections.abc import Collection
 from contextlib import suppress
+from itertools import chain
 from typing import Final, Protocol
 
 from keystead import errors
 from keystead.core.audit import accounts, blocks
 from keystead.core.audit.archiving import compute_file_digest
 from keystead.core.audit.breaks import BreakDetector, TrailEnd
+from keystead.core.audit.file_schedule import FileSchedule
+from keystead.core.audit.identity_events import is_identity_change
 from keystead.core.audit.reading import (
     HEADER_READ_BYTES,
     TrailReader,
@@ -30,8 +33,6 @@ from keystead.primitives.signatures import IdentityPublicKey
 
 MAX_AUDIT_FILE_BYTES: Final = 8 * 1024 * 1024
 """Size at which a new audit file starts. A module reads the last file at startup, in a quarter of a second."""
-MAX_OPEN_FILE_AGE_MS: Final = 60_000
-"""An audit file is closed to further records this long after its first one, so that it can be archived."""
 MAX_MULTI_PROCESS_FILE_BYTES: Final = 1024 * 1024
 """Size at which a new file starts in an audit trail that CLI commands also write. It is smaller than
 MAX_AUDIT_FILE_BYTES, because each command must first read the last file.
@@ -103,6 +104,9 @@ class AuditTrail:
         """Size in bytes of the audit file that this process finished last; 0 if it has finished none."""
         self._first_record_time = 0
         """Time of the first record in the current audit file; 0 if it has none yet."""
+        self._has_change = False
+        """Whether the current audit file confirms a change."""
+        self._schedule = FileSchedule()
         self.last_record_time = 0
         self._changes = changes
         self.has_confirmations = False
@@ -224,6 +228,8 @@ class AuditTrail:
         self._append(self._build_confirmation_block())
         self.has_confirmations = True
         self._is_signed = False
+        # The record may be in the previous file, and an archive without its confirmation shows the change as doubtful.
+        self._has_change, self._first_record_time = True, self._first_record_time or self.last_record_time
 
     def _build_confirmation_block(self) -> blocks.ConfirmationBlock:
         return blocks.ConfirmationBlock(tuple(self.unconfirmed.values()))
@@ -285,8 +291,8 @@ class AuditTrail:
             self._start_audit_file()
 
     def rotate_file_if_old(self, now: int) -> None:
-        """Finish the current audit file if its first record is old; raises ``NotWrittenDown``."""
-        if self._size and _is_old(self._first_record_time, now):
+        """Finish the current audit file if it is due for the archive; raises ``NotWrittenDown``."""
+        if self._size and self._schedule.admit(self._first_record_time, now, lambda: self._has_change):
             self._finish_audit_file()
 
     @property
@@ -402,6 +408,7 @@ class AuditTrail:
         self._log.start_file(header.part, written)
         self._has_failed = False
         self._part, self._digest, self._size, self._first_record_time = header.part, digest, len(written), 0
+        self._has_change = False
         if ends is not None or version == 1:
             self._first_needed_part = header.part
             self._accounts.mark_checkpoint_written()
@@ -443,13 +450,17 @@ class MultiProcessAuditTrail(AuditTrail):
         return part >= self._log.get_newest_file_number()
 
     def rotate_file_if_old(self, now: int) -> None:
-        """Start a new audit file if the current file's first record is old.
+        """Start a new audit file if the current one is due for the archive.
 
         Raises ``NotWrittenDown`` if the disk write fails. Errors from ``sync_with_other_processes`` propagate.
         """
         self.sync_with_other_processes()
-        first = next(TrailReader().read(self._log.read(self._part)), None) if self._size else None
-        if first is not None and _is_old(first.time, now):
+        entries = TrailReader().read(self._log.read(self._part)) if self._size else iter(())
+        first = next(entries, None)
+        if first is None:
+            return
+        changes = (is_identity_change(entry.standing, entry.use.code) for entry in chain([first], entries))
+        if self._schedule.admit(first.time, now, lambda: any(changes)):
             self._start_audit_file()
 
     def sync_with_other_processes(self) -> None:
@@ -491,8 +502,3 @@ class MultiProcessAuditTrail(AuditTrail):
             self.breaks.add_breaks((self._part, self._part))
         self._size += end
         return bool(bytes(added[end:]).strip(b"\0"))
-
-
-def _is_old(first_record_time: int, now: int) -> bool:
-    # The record lies in the future if a clock that was ahead has been corrected.
-    return abs(now - first_record_time) > MAX_OPEN_FILE_AGE_MS

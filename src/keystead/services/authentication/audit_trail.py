@@ -143,7 +143,7 @@ class ArchivableAuditTrail(MultiProcessAuditTrail):
         self._lock = lock
 
     def rotate_file_if_old(self, now: int) -> None:
-        """Finish the current audit file if its first record is old.
+        """Finish the current audit file if it is due for the archive.
 
         Does nothing while a writer has the audit trail locked. Raises NotWrittenDown if the file cannot be written.
         """
