@@ -486,7 +486,7 @@ def assert_audit_trails_are_intact(released: ReleasedInstallation) -> None:
     assert set(audited["lines"]) <= set(events.splitlines())
     if "audit_events" in released.then:
         search = run_keystead_command("audit", "show", "--json", "--data", *map(str, (released.data, *archived)))
-        has_gap = "was restored at" in search.stderr or "files were removed" in search.stderr
+        has_gap = "was restored at" in search.stderr or "may be missing" in search.stderr
         assert search.returncode == (6 if has_gap else 0), search.stderr
         lines = search.stdout.splitlines()
         shown = {event["eventID"]: event for event in map(json.loads, lines)}

@@ -5,6 +5,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from keystead.admin.audit.lost_periods import LostPeriod
 from keystead.admin.audit.stored_trail import StoredTrail
 from keystead.output.coverage import Unread
 from keystead.output.formatting import format_time
@@ -33,7 +34,7 @@ class Conclusion(msgspec.Struct, frozen=True):
         return [f"period: {period}", claim, *exceptions]
 
 
-def conclude(trails: Sequence[StoredTrail], unread_writers: Sequence[str]) -> Conclusion:
+def conclude(trails: Sequence[StoredTrail], unread_writers: Sequence[str], lost: Sequence[LostPeriod]) -> Conclusion:
     """Return the conclusion about trails that have passed all checks."""
     periods = [trail.signed_period for trail in trails if trail.signed_period]
     oldest = min((start for start, _ in periods), default=0)
@@ -44,6 +45,7 @@ def conclude(trails: Sequence[StoredTrail], unread_writers: Sequence[str]) -> Co
     until = min([newest, *(time for time in unsigned_times if time >= newest - _MAX_SIGNING_DELAY_MS)])
     exceptions = [f"no trail of {writer} was read" for writer in unread_writers]
     exceptions += [exception for trail in trails for exception in _list_exceptions(trail, newest)]
+    exceptions += [period.describe() for period in lost]
     if not all(trail.checked_domain for trail in trails):
         exceptions.append("the signers were not checked against a domain")
     if not 0 < since <= until:

@@ -43,17 +43,10 @@ def judge_trails(trails: Sequence[StoredTrail], archive: str, accepted: Collecti
     """Give each trail the verdicts on its gaps; raises OperatorError."""
     accepted = {*accepted, *list_acknowledged_gaps(trails, archive)}
     by_writer: dict[bytes, list[StoredTrail]] = defaultdict(list)
-    for trail in sorted(trails, key=_rank_by_age):
+    for trail in sorted(trails, key=StoredTrail.rank_by_age):
         by_writer[trail.writer or trail.name.encode()].append(trail)
     for own in by_writer.values():
         facts = [trail.collect_facts(own[:index], has_archive=bool(archive)) for index, trail in enumerate(own)]
         verdicts = sorted(set(compute_coverage(facts, accepted)))
         for trail in own:
             trail.verdicts = [verdict for verdict in verdicts if verdict.trail == trail.name]
-
-
-def _rank_by_age(trail: StoredTrail) -> tuple[bool, int]:
-    """The archive numbers its directories, whatever the clock says. Trails that it lacks come last."""
-    if not trail.archived_ranges:
-        return True, trail.first_time
-    return False, int(next(iter(trail.archived_ranges)).partition("-")[2] or 1)

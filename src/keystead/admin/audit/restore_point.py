@@ -52,6 +52,12 @@ def record_restore_point(data: Path) -> None:
         HostDisk(data / AUTHENTICATION_SERVICE).write(_FILE, msgspec.json.encode(point))
 
 
+def read_module_restore_time(trail: Path) -> int:
+    """Return when the writer of a trail was restored, or 0. A region that is restored alone has no other record."""
+    content = HostDisk(trail.parent).read(RESTORE_TIME_FILE) or b""
+    return int(content) if content.isdigit() else 0
+
+
 def read_restore_point(data: Path) -> RestorePoint:
     """Return the last restore. Without a readable record, the result excuses no missing trail."""
     try:

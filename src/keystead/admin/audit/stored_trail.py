@@ -5,6 +5,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final, NamedTuple, TypeAlias
@@ -13,8 +14,10 @@ import msgspec
 
 from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.core.audit import breaks
+from keystead.core.audit.archiving import compute_file_digest
 from keystead.core.audit.blocks import Header
 from keystead.core.audit.coverage import TrailFacts, Verdict
+from keystead.core.audit.identity_events import is_identity_event
 from keystead.core.audit.reading import AuditEntry, Author, TrailReader, derive_writer_id, read_header
 from keystead.core.audit.unstored_changes import CORRECTION_WINDOW_MS, UNCONFIRMED_CODE
 from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
@@ -31,7 +34,7 @@ _BYTES_TO_READ_FOR_FIRST_RECORD: Final = 64 * 1024
 _SAMPLE_DISTANCE_FACTOR: Final = 4
 _FILES_PER_LISTING_PAGE: Final = 1000
 _MAX_SKIPPED_FILES: Final = 2**24
-"""Over 30 years of one file per minute."""
+"""Over 30 years of one file per minute, or two of the most frequent changes."""
 _INCOMPLETE_LAST_BLOCK_MESSAGE: Final = (
     "what follows was changed, or its writer crashed during a write and has recorded nothing since"
 )
@@ -241,6 +244,45 @@ class StoredTrail:
         """Return the trail's files. An archived copy takes precedence, so that the archive gets verified too."""
         return {**list_audit_files(self.directory), **self._archived}
 
+    def rank_by_age(self) -> tuple[bool, int]:
+        """Order the trails of a writer. The archive numbers its directories, whatever the clock says."""
+        if not self.archived_ranges:
+            return True, self.first_time
+        return False, int(next(iter(self.archived_ranges)).partition("-")[2] or 1)
+
+    def find_last_time(self) -> int:
+        """Return the time of the last record, or 0, without reading the whole trail; raises OperatorError."""
+        with self._convert_errors():
+            for _, read in sorted(self.list_files().items(), reverse=True):
+                if times := [entry.time for entry in _read_intact_entries(read)]:
+                    return times[-1]
+        return 0
+
+    def find_time_after(self, time: int) -> int:
+        """Return the time of the first record after ``time``, or 0; raises OperatorError."""
+        return next((entry.time for entry in self._peek_entries(time) if entry.time > time), 0)
+
+    def find_region(self) -> str:
+        """Return the region of the first request for a key; empty if there is none. Raises OperatorError."""
+        claims = (entry.standing for entry in self._peek_entries(0))
+        key_claims = takewhile(lambda standing: not is_identity_event(standing), claims)
+        return next(filter(None, (standing.target_region for standing in key_claims)), "")
+
+    def _peek_entries(self, since: int) -> Iterator[AuditEntry]:
+        """Yield the records from about a time on. Unlike ``read_entries``, this notices and remembers no break."""
+        with self._convert_errors():
+            files = self.list_files()
+            numbers = sorted(files)
+            older = _count_older_files(numbers, files.__getitem__, since)
+            for number in numbers[max(older - 1, 0) :]:
+                yield from _read_intact_entries(files[number])
+
+    def has_same_file(self, other: StoredTrail, number: int) -> bool:
+        """Return whether both trails have an equal file with this number; raises OperatorError."""
+        with self._convert_errors():
+            copies = [trail.list_files().get(number) for trail in (self, other)]
+            return len({compute_file_digest(read(-1)) if read else b"" for read in copies}) == 1
+
     def is_continuation_of(self, earlier: StoredTrail) -> bool:
         """Return whether the first file that was read continues the hash chain of ``earlier``; raises OperatorError."""
         header = self._first_header
@@ -427,6 +469,11 @@ def _sample_times(numbers: Sequence[int], open_file: Callable[[int], ReadAuditFi
     while indexes and indexes[-1] < len(numbers) - 1:
         indexes.append(min(max(indexes[-1], 1) * _SAMPLE_DISTANCE_FACTOR, len(numbers) - 1))
     return [time for index in indexes if (time := _read_first_time(open_file(numbers[index])))]
+
+
+def _read_intact_entries(read: ReadAuditFile) -> Iterator[AuditEntry]:
+    with suppress(Refusal):
+        yield from TrailReader().read(read(-1))
 
 
 def _read_first_time(read: ReadAuditFile) -> int:

@@ -17,9 +17,16 @@ import msgspec
 from keystead.admin.audit import gaps
 from keystead.admin.audit.conclusion import Conclusion, conclude, list_unverified
 from keystead.admin.audit.lines import NamedLineFormatter, format_line_with_arns
+from keystead.admin.audit.lost_periods import LostPeriod, Restore, find_lost_periods
+from keystead.admin.audit.other_regions import set_aside_other_regions
 from keystead.admin.audit.pods import UNREAD_PODS, list_open_pods, list_unread_pods, locate_key_names
 from keystead.admin.audit.principal_commands import get_current_trail_name
-from keystead.admin.audit.restore_point import RestorePoint, read_restore_point, read_trail_positions
+from keystead.admin.audit.restore_point import (
+    RestorePoint,
+    read_module_restore_time,
+    read_restore_point,
+    read_trail_positions,
+)
 from keystead.admin.audit.stored_trail import (
     AuditFiles,
     StoredTrail,
@@ -51,7 +58,7 @@ from keystead.host.advice import build_missing_installation_error, is_cluster_se
 from keystead.host.config import schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.config.pods import parse_pod_name
-from keystead.identifiers import is_key_id, parse_arn
+from keystead.identifiers import OperatorId, is_key_id, parse_arn
 from keystead.output.coverage import Coverage, Unread, report_unfinished
 from keystead.output.formatting import format_command, format_time, parse_time_or_age
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, read_data_format_level
@@ -78,7 +85,7 @@ _TRAIL_PATTERNS: Final = (
     f"{service_names.AUTHENTICATION_SERVICE}/{schema.IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*",
 )
 """Where a data directory has its trails."""
-_EMPTY_ARCHIVE_ADVICE: Final = "use the value of --audit-archive; the archiver copies new records within about a minute"
+_EMPTY_ARCHIVE_ADVICE: Final = "use the value of --audit-archive; the archiver copies new records within a minute"
 _VANISHED_TRAIL_ADVICE: Final = "if the module has never run, start it; otherwise, look in your audit archives"
 _MIN_FORMAT_LEVEL_FOR_EMPTY_EXTENTS: Final = 12
 """Below it, a module of an earlier version may run, which records nothing until its first request."""
@@ -322,14 +329,35 @@ def show_audit_records(
     return status
 
 
-def _describe_restore(data: Path, since: int) -> list[Unread]:
+def _read_restore(data: Path | None, trails: Sequence[StoredTrail]) -> Restore:
+    """Return what this host has recorded of its last restore. ``data`` is None if copies are read instead."""
+    local = {trail: trail.directory for trail in trails if trail.directory}
+    if data is None or not local:
+        return Restore()
+    shared = data_directory.find_shared_services_directory(data)
+    stores: Sequence[Directory] = list_open_pods(service_names.AUTHENTICATION_SERVICE) or [shared]
+    times, writers = [0], set()
     with suppress(OSError):  # the user may be able to read only the trails
-        stores: Sequence[Directory] = list_open_pods(service_names.AUTHENTICATION_SERVICE)
-        shared = data_directory.find_shared_services_directory(data)
-        time = max(call_at(store, read_restore_point).time for store in stores or [shared])
-        if time > since:
-            return [Unread(f"this host was restored at {format_time(time)}", "for earlier records, add --archive")]
-    return []
+        times += [call_at(directory, read_module_restore_time) for directory in local.values()]
+    with suppress(OSError):
+        times += [call_at(store, read_restore_point).time for store in stores]
+    if not max(times):
+        return Restore()
+    states = []
+    with suppress(OperatorError, OSError):
+        states.append(read_domain(DomainDocumentLocation(data=data)).state)
+    for trail in local:
+        # A trail without files does not name its writer, and other hosts have directories of the same name.
+        candidates = _find_allowed_signers(states, trail.name) if states else ()
+        writers.add(trail.writer or (next(iter(candidates)) if len(candidates) == 1 else b""))
+    with suppress(OperatorError, OSError):
+        names = {call_at(store, get_current_trail_name) for store in stores}
+        writers.update(trail.writer for trail in trails if _format_identity_trail_name(trail) in names)
+    return Restore(max(times), writers)
+
+
+def _format_identity_trail_name(trail: StoredTrail) -> str:
+    return format_audit_trail_directory_name(OperatorId(trail.writer))
 
 
 def _choose_line_format(data: Path, *, as_json: bool) -> Callable[[AuditEntry], str]:
@@ -413,12 +441,25 @@ class AuditSearch:
         certain = [trail for trail in shortened if self._lacks_start_of_period(trail)]
         notes = self._describe_older_records([trail for trail in shortened if trail not in certain], archive)
         unread = [*known, *self._describe_older_records(certain, archive), *self._describe_lost_records(archive)]
-        if data is not None and not archive:
-            unread += _describe_restore(data, self._filter.since)
+        unread += self._describe_restores(_read_restore(data, self._trails), archive)
         for note in dict.fromkeys(notes):
             terminal.print_message(f"{note.what}; {note.next_step}")
         subject = f"the time since {format_time(self._filter.since)}" if self._filter.since else "the whole history"
         return Coverage(subject, [trail.name for trail in self._trails], unread).report()
+
+    def _describe_restores(self, restore: Restore, archive: str) -> list[Unread]:
+        since, until = self._filter.since, self._filter.until
+        if archive:
+            lost = [period for period in find_lost_periods(self._trails, restore) if period.overlaps(since, until)]
+            return [
+                Unread(period.describe(), "only the former disks can have them; add them with --trail")
+                for period in lost
+            ]
+        if restore.time > since:
+            return [
+                Unread(f"this host was restored at {format_time(restore.time)}", "for earlier records, add --archive")
+            ]
+        return []
 
     def _describe_older_records(self, trails: Sequence[StoredTrail], archive: str) -> list[Unread]:
         if not trails:
@@ -525,16 +566,22 @@ def verify_trails(
     ends = [] if directories else list(_read_known_ends(source.data))
     trails = find_trails(source.data, directories, archive, digests.union([end.digest for end, _ in ends]))
     has_documents = _has_domain_documents(source, directories, archive)
+    installation = source.data if not directories and _is_initialized_data_directory(source.data) else None
+    trails, foreign = (
+        _set_aside_other_regions(trails, source, installation) if archive and has_documents else (trails, {})
+    )
     _read_whole_trails(trails)
+    restore = _read_restore(installation, trails)
+    lost = find_lost_periods(trails, restore) if archive else []
     if has_documents:
         _check_signers(trails, source)
-    for end, restore in ends:
-        _check_not_truncated(trails, end, restore, source)
+    for end, point in ends:
+        _check_not_truncated(trails, end, point, restore.writers, source)
     if archive and not any(trail.is_archived for trail in trails):
         raise NotFoundError(f"there is no audit trail in the archive {archive}", _EMPTY_ARCHIVE_ADVICE)
     gaps.judge_trails(trails, archive, accepted)
     if acknowledge:
-        _acknowledge_breaks(trails, archive, accepted)
+        _acknowledge_breaks(trails, archive, accepted, lost)
         gaps.judge_trails(trails, archive, accepted)
     _settle_unarchived_blocks(trails, acknowledge=acknowledge)
     empty = [] if directories else [trail for trail in trails if trail.directory and not trail.first_part]
@@ -552,12 +599,20 @@ def verify_trails(
             # On its own disk, a trail lacks the files that its writer deleted once they were archived.
             _require_first_files([trail for trail in trails if archive or (directories and not trail.extent.author)])
         _require_heads(trails, digests)
-        conclusion = conclude(trails, [*dict.fromkeys([*absent.values(), *vanished]), *UNREAD_PODS.get()])
+        conclusion = conclude(trails, [*dict.fromkeys([*absent.values(), *vanished]), *UNREAD_PODS.get()], lost)
     finally:
         _print_reports(trails, absent, conclusion, as_json=as_json)
-    is_installation = not directories and _is_initialized_data_directory(source.data)
-    _name_other_places(source.data if is_installation else None, archive, "verified")
+    _name_other_places(installation, archive, "verified")
     unverified = [*list_unverified(trails), *list_unread_pods()]
+    unverified += _describe_unrecorded_losses(lost, {*accepted, *gaps.list_acknowledged_gaps(trails, archive)})
+    unverified += [
+        Unread(
+            f"the trail {writer} was not verified, because it claims to be of {region}, which has its own domain",
+            f"verify it with that domain's documents, and then add --accept-break {writer}:all",
+        )
+        for writer, region in foreign.items()
+        if Gap(writer) not in accepted
+    ]
     unverified += [
         Unread(f"no trail of {name} was read", f"if it was never used, add --accept-break {writer}:all")
         for writer, name in absent.items()
@@ -567,6 +622,22 @@ def verify_trails(
     # Breaks are also acknowledged in a writer's container, where no domain can be named.
     unverified += [] if has_documents or acknowledge else [_describe_unchecked_signers(source)]
     return report_unfinished(unverified)
+
+
+def _set_aside_other_regions(
+    trails: Sequence[StoredTrail], source: DomainDocumentLocation, data: Path | None
+) -> tuple[list[StoredTrail], dict[str, str]]:
+    installation = None if data is None else data_directory.DataDirectory(data).read_installation()
+    if data is None or installation is None:
+        return set_aside_other_regions(trails, source, "", ())
+    return set_aside_other_regions(trails, source, installation.region, _find_other_regions(data).values())
+
+
+def _describe_unrecorded_losses(lost: Sequence[LostPeriod], accepted: Collection[Gap]) -> Iterator[Unread]:
+    for period in lost:
+        if period.gap is not None and period.gap not in accepted:
+            options = f"--accept-break {gaps.format_gap(period.gap)}, or on a host --acknowledge"
+            yield Unread(period.describe(), f"if that host was restored or reverted then, add {options}")
 
 
 def _may_be_deleted(trail: StoredTrail, data: Path) -> bool:
@@ -629,14 +700,16 @@ def _find_absent_writers(
     return {writer.hex(): name for writer, name in names.items() if writer not in found}
 
 
-def _acknowledge_breaks(trails: Sequence[StoredTrail], archive: str, accepted: Collection[Gap]) -> None:
+def _acknowledge_breaks(
+    trails: Sequence[StoredTrail], archive: str, accepted: Collection[Gap], lost: Sequence[LostPeriod]
+) -> None:
     for trail in trails:
         trail.acknowledge_breaks()
     if not archive:
         return
     # A gap that is still not excused lies after the archive's last file, and so is named after the local trail.
     gaps.judge_trails(trails, archive, accepted)
-    found: set[Gap] = set()
+    found = {period.gap for period in lost if period.gap}
     for trail in trails:
         found.update(gap for gap, excused in trail.gaps.items() if gap.place in trail.archived_ranges or not excused)
     known = gaps.list_acknowledged_gaps(trails, archive)
@@ -786,11 +859,16 @@ def _check_signers(trails: Sequence[StoredTrail], source: DomainDocumentLocation
 
 
 def _check_not_truncated(
-    trails: Sequence[StoredTrail], end: AuditTrailPosition, restore: RestorePoint, source: DomainDocumentLocation
+    trails: Sequence[StoredTrail],
+    end: AuditTrailPosition,
+    restore: RestorePoint,
+    restored: Collection[bytes],
+    source: DomainDocumentLocation,
 ) -> None:
     """Mark an audit trail as truncated if it does not reach ``end``, the position recorded in the identity store.
 
-    Does nothing if ``end`` refers to another host's audit trail, which is not in ``trails``.
+    Does nothing if ``end`` refers to another host's audit trail, which is not in ``trails``. ``restored`` has the
+    writers whose trails the restore has left behind.
     """
     directory_name = format_audit_trail_directory_name(end.operator)
     matching = [
@@ -804,7 +882,10 @@ def _check_not_truncated(
     if any(trail.first_part > 1 and end.events < (trail.first_use or trail.reader.uses + 1) for trail in matching):
         return  # the position is in a file that has expired
     if end in restore.positions:
-        # The restore began a new trail. The former one, if it was archived or copied back, must still be complete.
+        # The restore began a new trail. The former one must be complete if it was copied back. Its archived copy may
+        # lack the end that was lost with the host, which the verdict names.
+        if any(trail.is_archived and trail.directory is None for trail in matching) and end.operator in restored:
+            return
         matching = [trail for trail in matching if trail.directory is None or 0 < trail.first_time < restore.time]
     elif all(trail.directory is None for trail in matching) and read_domain(source).state.find_operator(end.operator):
         # The identity store arrives at once, and the trail a minute later. Only its own host can tell that from a loss.

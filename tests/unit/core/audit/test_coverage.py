@@ -3,8 +3,10 @@
 import asyncio
 import json
 import random  # noqa: TID251 - seeded histories
+import re
 import shlex
 import shutil
+from itertools import chain
 
 import pytest
 
@@ -86,9 +88,12 @@ class Site:
         return status
 
     def verify(self, *options, on="auditor"):
-        """The auditor has the domain's documents, and knows that module 2 is not archived."""
+        """The auditor has the domain's documents, and knows that module 2 is not archived. All know of each restore."""
         known = (*self.documents, "--accept-break", f"{PEER}:all") if on == "auditor" else ()
-        return self.run("verify", "--archive", self.archive, *known, *options, on=on)
+        words = ("verify", "--archive", self.archive, *known, *options)
+        status = self.run(*words, on=on)
+        restores = re.findall(r"restored or reverted then, add (--accept-break) (\S+),", self.errors)
+        return self.run(*words, *chain.from_iterable(restores), on=on) if restores else status
 
     def read_advised_options(self):
         return shlex.split(self.errors.partition("then add ")[2])
@@ -198,11 +203,13 @@ def test_another_writer_cannot_fill_a_directory(site):
     assert site.verify(PRUNED) == 1
 
 
-def test_a_revert_to_a_snapshot_leaves_no_gap(site):
+def test_a_revert_to_a_snapshot_leaves_only_the_gap_after_the_last_archived_file(site):
     site.play("wwwww")
     site.restore(kept=3)
     site.play("w", first=2)
-    assert site.verify() == site.verify(on="host") == site.run("show", "--archive", site.archive) == 0
+    assert site.verify() == site.verify(on="host") == 0
+    assert site.run("show", "--archive", site.archive) == 6
+    assert site.run("show", "--archive", site.archive, "--until", "2027-01-15T08:00:04Z") == 0
     site.delete(1, 2, 3)
     assert (site.verify(), site.verify(PRUNED)) == (1, 0)
 
