@@ -8,7 +8,8 @@ from tempfile import TemporaryDirectory
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full.create import copy_repository, list_held_domain_keys
 from keystead.backup.state import state_files
-from keystead.backup.state.continuous_files import read_newer_notice, read_policy, read_state_file
+from keystead.backup.state.continuous_files import read_state_file
+from keystead.backup.state.rollback_advice import describe_restore
 from keystead.core.recovery_plan import RecoveryPlan
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.advice import format_kubectl_command, get_layout, is_cluster_selected
@@ -19,7 +20,6 @@ from keystead.host.safe_paths import resolve_private_directory
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import fsync_directory
 from keystead.host.terminal import print_message
-from keystead.output.formatting import format_command
 from keystead.persistence.database import Queries
 from keystead.persistence.history import lost_changes
 from keystead.primitives import presence
@@ -65,32 +65,16 @@ def has_backup_target(data: Path) -> bool:
 
 def _suggest_restore(data: Path) -> str:
     try:
-        settings = read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
-        is_automatic = read_policy(data) is not None
-        newer = read_newer_notice(data)
+        restore = describe_restore(data)
     except PermissionError:
         return "run this command as root to see how to restore them"
-    if settings is None:
+    if restore is None:
         return "start all hosts and recover on one that has these domain keys, or restore the newest full backup"
     if get_layout().name is LayoutName.KUBERNETES:
         return "do not accept the loss. Restore a backup from before the rollback (docs/how-to/kubernetes-restore.md)"
-    target = settings.target
-    if newer is not None:
-        target = newer.choices.target
-        is_automatic = is_automatic or bool(newer.choices.recipients)
-    words = ["restore", "BACKUP", "--changes-from", target]
-    if is_automatic:
-        words = ["restore", "--from", target, "--recovery-key", "recovery.key"]
-    if "://" in target:
-        words += ["--s3-settings", "FILE"]
-    place = "in a new directory"
-    destination = Path(f"{data.resolve()}-restored")
-    if get_layout().name is not LayoutName.UP:
-        place = "on a new host"
-        destination = production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY
     return (
         "do not accept the loss. Stop Keystead, keep its data, and restore the newest full backup from before the "
-        f"rollback {place}: {format_command(*words, data=destination)}"
+        f"rollback {restore}"
     )
 
 

@@ -39,6 +39,9 @@ SYMPTOMS_BY_CAUSES: Final = {
     "pod-failing:module pod-not-ready:module pod-missing:module": "no-module",
     "module-trail-failing": "no-module",
     "no-module": f"module-unreachable:all pod-failing:authentication authentication-unreachable {_DEPENDENT_SERVICES}",
+    # ``keystead up`` refuses to start, and the other layouts start without authenticating.
+    "identity-store-forgotten": """service-not-running host-rolled-back authentication-unreachable
+        process-failing:authentication""",
     "identity-store-key-missing": "identity-store-outdated",
     "identity-store-missing identity-store-outdated": "authentication-unreachable process-failing:authentication",
     "pod-failing:authentication pod-not-ready:authentication pod-missing:authentication": "authentication-unreachable",

@@ -35,6 +35,7 @@ from keystead.backup.state import copy_mark
 from keystead.backup.state.continuous_files import read_target_report
 from keystead.backup.state.drill_facts import DrillFacts, read_drill_facts
 from keystead.backup.state.full_files import TargetReport
+from keystead.backup.state.rollback_advice import advise_on_forgotten_users
 from keystead.core import emergency_mode, metrics
 from keystead.core.backup.stream_reports import StreamReport
 from keystead.core.backup.ways_back import has_dependable_way
@@ -44,6 +45,7 @@ from keystead.core.domain.history_size import HistorySize
 from keystead.core.domain.hosts import group_services_by_host
 from keystead.core.domain.state import DomainState
 from keystead.core.failures import FailureCode
+from keystead.core.identities.newer_users import read_notice_record
 from keystead.core.keys.endings import Endings
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, RotationStatus
 from keystead.core.protocols.monitoring import MonitoringReport
@@ -60,7 +62,7 @@ from keystead.host.endpoint import (
 )
 from keystead.host.layout import LayoutName
 from keystead.host.setup_record import read_setup_record
-from keystead.host.system import HostClock
+from keystead.host.system import HostClock, HostDisk
 from keystead.host.volume_monitor import VolumeMonitor
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_command, format_time
@@ -231,6 +233,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     full_object_store: Path | None = None
     is_growing: bool = False
     has_waiting_restore: bool = False
+    forgotten_users_step: str = ""
+    """What to do if the host has gone back in time, and authenticates nobody; otherwise empty."""
     copy_reason: str = ""
     """Why the data is a copy; empty for the original."""
     waiting_for_take_over: list[str] = []
@@ -290,6 +294,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             module_count=len(service_names.read_module_list(directory)),
             emergency_mode_until=_read_emergency_mode_expiry(repository),
             has_units=service_checks.is_systemd_host(),
+            forgotten_users_step=find_step_for_forgotten_users(directory, services),
             unit_findings=unit_findings,
             missing_kmip_warnings=kmip_status.find_missing_service_warnings(
                 services.get_report(service_names.AUTHENTICATION_SERVICE),
@@ -447,6 +452,19 @@ def _find_slow_processes(domain: DomainStatus | None, hosts: list[HostReport], h
     return service_checks.find_running_modules(
         [module.name for module in domain.modules], [other.name for other in hosts]
     )
+
+
+def find_step_for_forgotten_users(data: Path, services: ServiceFacts) -> str:
+    """Return what to do if the host has gone back in time, and authenticates nobody; otherwise an empty string.
+
+    A stopped service has left a record, and a running one also tells users who may not read that.
+    """
+    main = data_directory.find_shared_services_directory(data)
+    reports = services.list_reports(service_names.AUTHENTICATION_SERVICE)
+    is_missing = any(FailureCode.USERS_FORGOTTEN in report.list_problem_codes() for report in reports)
+    with suppress(OSError):
+        is_missing = is_missing or read_notice_record(HostDisk(main / service_names.AUTHENTICATION_SERVICE)).is_missing
+    return advise_on_forgotten_users(main) if is_missing else ""
 
 
 def _read_domain_state() -> tuple[DomainState | None, OperatorError | None]:

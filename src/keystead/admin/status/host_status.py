@@ -7,9 +7,10 @@ from pathlib import Path
 from keystead.admin.backup.restore.start_advice import format_start_command, has_waiting_restore
 from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.status import judging, text
-from keystead.admin.status.facts import collect_facts
+from keystead.admin.status.facts import ServiceFacts, collect_facts, find_step_for_forgotten_users
 from keystead.admin.status.report import StatusReport
-from keystead.errors import NotFoundError
+from keystead.core.identities.newer_users import FORGOTTEN_USERS_PROBLEM
+from keystead.errors import ForbiddenError, NotFoundError
 from keystead.host import data_directory
 from keystead.host.config import production
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
@@ -43,7 +44,12 @@ def _examine_host(data: Path, *, check: bool) -> StatusReport:
     if has_waiting_restore(state) and not presence.exists(data / data_directory.INSTALLATION_FILE):
         incoming = state / production.INSTALL_STAGING_DIRECTORY
         raise NotFoundError(f"the data in {incoming} is not installed yet", f"run {format_start_command(incoming)}")
-    facts = asyncio.run(collect_facts(data))
+    try:
+        facts = asyncio.run(collect_facts(data))
+    except NotFoundError:  # a refused start writes no endpoint, so this error would advise the start again
+        if step := find_step_for_forgotten_users(data, ServiceFacts()):
+            raise ForbiddenError(FORGOTTEN_USERS_PROBLEM, step) from None
+        raise
     if check:
         return judging.build_checked_report(facts, _find_failing_regions(_list_further_directories(data)))
     main = facts.main_data or data

@@ -27,6 +27,7 @@ from keystead.admin.status.report import (
 )
 from keystead.backup.state import copy_mark
 from keystead.core.domain.change_preview import describe_state_risks
+from keystead.core.identities.newer_users import FORGOTTEN_USERS_PROBLEM
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.host import builtin_database, service_names
 from keystead.host.advice import format_command, format_remote_command, get_layout
@@ -240,6 +241,8 @@ def _find_faults(facts: HostFacts) -> Iterator[Finding]:
     """Yield the warnings that fail the check: something has stopped working, or soon will."""
     if error := facts.domain_error:
         yield Finding("domain-unreadable", Severity.WARNING, error.problem, error.next_step, separator="; ")
+    if facts.forgotten_users_step:
+        yield Finding("identity-store-forgotten", Severity.WARNING, FORGOTTEN_USERS_PROBLEM, facts.forgotten_users_step)
     yield from facts.backups.restore_warnings
     yield from _find_hosts_without_backups(facts)
     if facts.full_object_store is not None:

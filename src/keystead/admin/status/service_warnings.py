@@ -16,7 +16,6 @@ from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_
 from keystead.core.failures import FailureCode
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.identities.fetch_report import list_issuer_key_download_failures
-from keystead.core.identities.newer_users import FORGOTTEN_USERS_ADVICE, FORGOTTEN_USERS_PROBLEM
 from keystead.core.identities.size_quotas import MAX_STORE_BYTES_FOR_OPERATORS, STORE_WARNING_BYTES
 from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
 from keystead.core.protocols.coordination import FormatLevelStatus
@@ -215,9 +214,6 @@ def _find_authentication_warnings(report: MonitoringReport, now: float) -> Itera
             "change that password. If the host that made the changes is lost, see docs/how-to/users-and-roles.md"
         )
         yield Finding("identity-store-key-missing", Severity.WARNING, what, step, separator=". ")
-    if FailureCode.USERS_FORGOTTEN in report.list_problem_codes():
-        step = FORGOTTEN_USERS_ADVICE.format(format_command("repository", "accept-loss"))
-        yield Finding("identity-store-forgotten", Severity.WARNING, FORGOTTEN_USERS_PROBLEM, step)
     if FailureCode.USERS_OUTDATED in report.list_problem_codes():
         what = "this host lacks a change to users that another host has, so it has stopped authenticating requests"
         log = get_layout().advise_log(service_names.AUTHENTICATION_SERVICE)

@@ -7,17 +7,19 @@ from keystead.core.identities.newer_users import StoreVersion
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 
 
-def find_newest_users(store: SegmentStore, numbers: Sequence[int], known: int) -> list[StoreVersion]:
+def find_newest_users(store: SegmentStore, numbers: Sequence[int], known: int) -> dict[StoreVersion, int]:
     """Return the last version of each chain, if its generation is above ``known``; raises OSError, PeerUnavailable.
 
-    The newest chain is not enough, because one that follows an earlier revert begins with the older users.
+    Each version comes with the time at which its chain ends. The newest chain is not enough, because one that follows
+    an earlier revert begins with the older users.
     """
-    versions = []
+    versions: dict[StoreVersion, int] = {}
     while (newest := store.read_newest(numbers)) is not None:
         first = newest.segment.chain.first_number
         if (generation := newest.segment.generations.get(IDENTITY_STORE_NAME, 0)) > known:
             chain = [number for number in numbers if number >= first]
-            versions.append(StoreVersion(generation, next(_read_version(store, chain, generation), b"")))
+            version = StoreVersion(generation, next(_read_version(store, chain, generation), b""))
+            versions.setdefault(version, newest.segment.time)
         numbers = [number for number in numbers if number < first]
     return versions
 

@@ -352,6 +352,11 @@ class JournalShipper:
         if versions and self._context.pass_on_users is not None:
             # With a shared database, the other hosts have kept the changes that a reverted host has lost.
             is_reverted = self._is_from_snapshot(newest.segment) and not self._context.is_database_shared
+            end = state_files.NewerUsersTime(versions[max(versions, key=lambda version: version.generation)])
+            with suppress(OSError):  # it only completes an advised command, and must not delay the revocations
+                await run_in_thread(
+                    self._context.disk.write, state_files.NEWER_USERS_TIME_FILE, msgspec.json.encode(end)
+                )
             await self._context.pass_on_users(NewerUsers(tuple(versions), is_reverted))
         self._compared_users = newest.link
 

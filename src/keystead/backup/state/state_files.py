@@ -30,12 +30,14 @@ READ_BACK_REQUEST_FILE: Final = "read-back"
 REPLAY_START_POSITION_FILE: Final = "continuous-backup.start"
 OWN_NOTICES_FILE: Final = "continuous-backup.notices"
 NEWER_NOTICE_FILE: Final = "continuous-backup.newer"
+NEWER_USERS_TIME_FILE: Final = "continuous-backup.newer-users"
 CA_BUNDLE_FILE: Final = "continuous-backup.ca-bundle"
 PREDECESSORS_FILE: Final = "continuous-backup.predecessors"
 DRILLS_FILE: Final = "drills"
 NOTICE_FILES: Final = frozenset({OWN_NOTICES_FILE, NEWER_NOTICE_FILE})
 HOST_ONLY_FILES: Final = NOTICE_FILES | {
     NEWER_USERS_NAME,
+    NEWER_USERS_TIME_FILE,
     FIRST_ROUND_FILE,
     SETTINGS_FILE,
     PROGRESS_FILE,
@@ -118,6 +120,13 @@ class NewerNotice(msgspec.Struct, frozen=True):
 
     stream_id: str
     notice: Notice
+
+
+class NewerUsersTime(msgspec.Struct, frozen=True):
+    """Up to which time a restore gives a reverted host the users that it has forgotten."""
+
+    time: int
+    """That of the last segment with those users. Later segments are from the reverted host."""
 
 
 class BackupFailure(msgspec.Struct, frozen=True):

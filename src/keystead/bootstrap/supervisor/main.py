@@ -18,7 +18,7 @@ from keystead.bootstrap.supervisor.backup_writer import watch_backup_requests
 from keystead.bootstrap.supervisor.children import Supervisor
 from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE
 from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
-from keystead.core.identities.newer_users import FORGOTTEN_USERS_ADVICE, FORGOTTEN_USERS_PROBLEM, read_notice_record
+from keystead.core.identities.newer_users import FORGOTTEN_USERS_PROBLEM, read_notice_record
 from keystead.core.metrics import LOST_DATABASE_WRITES_METRIC
 from keystead.core.ports import Network, Randomness
 from keystead.errors import ForbiddenError, KeysteadError, OperatorError, PeerUnavailable, Refusal
@@ -368,8 +368,9 @@ async def _wait_for_front_end(plan: StartupPlan) -> None:
     try:
         while not (await asyncio.wait([healthy], timeout=1))[0]:
             if read_notice_record(disk).is_missing:
-                accept = format_command("repository", "accept-loss", data=Path(plan.data))
-                raise ForbiddenError(FORGOTTEN_USERS_PROBLEM, FORGOTTEN_USERS_ADVICE.format(accept))
+                from keystead.backup.state.rollback_advice import advise_on_forgotten_users  # noqa: PLC0415  # rarely needed
+
+                raise ForbiddenError(FORGOTTEN_USERS_PROBLEM, advise_on_forgotten_users(Path(plan.data)))
         healthy.result()
     finally:
         healthy.cancel()

@@ -11,9 +11,6 @@ from keystead.core.ports import Disk
 FORGOTTEN_USERS_PROBLEM: Final = (
     "this host has gone back in time, and cannot read the newer users in its backup target, so it authenticates nobody"
 )
-FORGOTTEN_USERS_ADVICE: Final = (
-    "restore them (docs/how-to/continuous-backup.md#after-a-rollback), or give up their changes and revocations: {}"
-)
 _RECORD_FILE: Final = "newer-users.json"
 
 

@@ -53,6 +53,7 @@ from keystead.backup.state import state_files
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.full_files import TargetReport
 from keystead.backup.state.origin import identify_origin
+from keystead.backup.state.rollback_advice import advise_on_forgotten_users
 from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.comparison import Comparison, Directory, Relation, Verdict
@@ -68,7 +69,6 @@ from keystead.core.domain.state import DomainKeyEntry, DomainKeyStatus, DomainSe
 from keystead.core.domain_key_rotation.replicas import Replica
 from keystead.core.failures import CURE_SEPARATOR, Failure, FailureCode
 from keystead.core.identities.fetch_report import DOWNLOAD_FAILED_METRIC_NAME
-from keystead.core.identities.newer_users import FORGOTTEN_USERS_PROBLEM
 from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM, OUTDATED_STORE_PROBLEM
 from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
 from keystead.core.protocols.coordination import DomainStatus, FormatLevelStatus, ModuleStatus
@@ -277,8 +277,7 @@ def report_alarming_metrics() -> Iterator[Finding]:
     )
     yield from judge_report("authentication", problem=MISSING_STORE_PROBLEM, code=FailureCode.USERS_MISSING)
     yield from judge_report("authentication", problem=OUTDATED_STORE_PROBLEM, code=FailureCode.USERS_OUTDATED)
-    forgotten = build_report(FORGOTTEN_USERS_PROBLEM, [FailureCode.USERS_FORGOTTEN])
-    yield from judge_report("authentication", *forgotten.samples, problem=forgotten.problem)
+    yield from judge(forgotten_users_step=advise_on_forgotten_users(DATA))
     registered = MonitoringReport("", (denied,))
     yield from kmip_status.find_missing_service_warnings(registered, None, DATA, has_other_hosts=False)
     yield from judge(database=replace(SOUND.database, kmip_deletions=[PendingObject("nas", "KEY", b"")]))
