@@ -73,7 +73,7 @@ def test_interrupted_commands_resume_and_a_replacement_takes_the_lost_name(site:
     site.wait_until_served("host-a")
     assert sorted(own_database.read_standings(replacement).values()) == ["primary", "standby", "synchronous"]
     laptop.copy("operator_key", second)
-    second.run("keystead rotation begin --key operator_key")
+    second.run("keystead rotation begin --yes --key operator_key || test $? = 6")  # the new host may lack backups
     wait_until(lambda: json.loads(second.try_run("keystead rotation status --json").stdout)["new"])
 
 

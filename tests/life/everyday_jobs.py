@@ -113,7 +113,7 @@ def _shred_new_key(operator: Operator, key: str, admin: str) -> str:
 
 
 def _rotate(operator: Operator, operator_key: str) -> None:
-    operator.run(f"rotation begin --key {operator_key}")
+    operator.run(f"rotation begin --yes --key {operator_key} || test $? = 6")  # this key may be no quorum
     operator.run("rotation status --follow")
 
 

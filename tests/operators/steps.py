@@ -142,7 +142,8 @@ class History:
 
     def rotate(self) -> None:
         self.shorten_rotations()
-        self.host.enter("keystead rotation begin")
+        begun = self.host.enter("keystead rotation begin --yes", check=False)
+        assert begun.returncode in {0, 6}, begun.stderr  # an earlier step may prevent the healing
         self.host.enter("keystead rotation status --follow")
         self.wait_for_new_sessions()
         self.encrypt()

@@ -63,12 +63,14 @@ def begin_rotation(
     via: OptionalViaOption = None,
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask if something prevents the renewals.")] = False,
     as_json: JsonOption = False,
 ) -> None:
     """Add a domain key, and rewrap everything under it while keys stay in use.
 
     With a quorum, and automatic backups that include the root secrets, this first renews the modules' keys, and backs
-    up before and after. An earlier copy of a module's disk then does not open the new domain key.
+    up before and after. An earlier copy of a module's disk then does not open the new domain key. If there are such
+    backups but a module cannot be renewed, the command asks first, and exits with status 6 after it has begun.
     """
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.healing import command
@@ -76,9 +78,8 @@ def begin_rotation(
     host = choose_host(data, via, ssh, remote_command)
     keys = key or ([] if agent else [_find_default_key(host)])
     approval = Approval(keys=tuple(map(Path.absolute, keys)), agent_keys=tuple(map(Path.absolute, agent or ())))
-    raise typer.Exit(
-        command.begin_rotation(host.resolve() if isinstance(host, Path) else host, approval, as_json=as_json)
-    )
+    place = host.resolve() if isinstance(host, Path) else host
+    raise typer.Exit(command.begin_rotation(place, approval, yes=yes, as_json=as_json))
 
 
 @app.command("throttle")

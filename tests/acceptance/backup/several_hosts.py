@@ -1,5 +1,6 @@
 """Real hosts on one PostgreSQL database, with their backup writers."""
 
+import json
 import threading
 import time
 import tomllib
@@ -11,6 +12,7 @@ from keystead.backup.state.plan import BackupPlan
 from keystead.backup.state.state_files import S3Settings
 from keystead.bootstrap.supervisor.backup_writer import REQUEST_PATTERN
 from keystead.host.data_directory import OBJECT_STORE_KEY_FILE
+from keystead.host.exit_status import ExitStatus
 from keystead.output.printing import TerminalDialog
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.stream_reports import read_stream_reports
@@ -109,7 +111,9 @@ class Installation:
         self.request(host, "change-parameters", "--retirement", "1s")
         # This key renews no module, which would need the services to run without the restarts of ``retry``.
         key = str(host.state / "coordinator/operator_key")
-        (old,) = run_json_command("rotation", "begin", "--data", str(host.state), "--key", key)["old"]
+        begun = run_keystead_command("rotation", "begin", "--yes", "--json", "--data", str(host.state), "--key", key)
+        assert begun.returncode in {ExitStatus.DONE, ExitStatus.WAITING}, begun.stderr
+        (old,) = json.loads(begun.stdout)["old"]
         self.request(host, "add-domain-key")
         self.request(host, "retire-domain-key", old)
         self.retry(before_drop)

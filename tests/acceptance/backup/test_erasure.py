@@ -20,6 +20,7 @@ from keystead.admin.provision.admission.erasure_calls import continue_for_remote
 from keystead.admin.provision.admission.remote_erasure import _follow_erasures
 from keystead.admin.provision.setup.join_hosts import read_public_documents
 from keystead.cli.app import run_cli
+from keystead.core.protocols.coordination import RotationAction
 from keystead.errors import OperatorError
 from keystead.host import terminal
 from keystead.host.system import HostDisk
@@ -72,7 +73,7 @@ class Host:
     def retire_domain_keys(self, count):
         """Rotate as the coordinator does by itself, without renewals and their backups."""
         for _ in range(count):
-            self.run("rotation begin --key keystead-data/coordinator/operator_key")
+            self.operator.send_command(RotationAction.BEGIN)
             self.operator.wait_for_stage("retired")
 
     def require_no_drop(self, options, status, reason):

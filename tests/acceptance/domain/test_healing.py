@@ -42,9 +42,9 @@ class Host:
         assert done.returncode == status, done.stdout + done.stderr
         return done
 
-    def rotate(self, options: str = "") -> str:
+    def rotate(self, options: str = "", status: int = ExitStatus.DONE) -> str:
         """Return the messages of the command."""
-        begun = self.run(f"rotation begin --json {options}")
+        begun = self.run(f"rotation begin --json {options}", status)
         DomainOperator(self.service).wait_for_stage("retired")
         assert read_rotation(self.data)["healing"] == json.loads(begun.stdout)["healing"]
         return begun.stderr
@@ -102,7 +102,8 @@ def test_only_a_whole_quorum_heals_at_once_or_by_hand(host):
     rules = "--keep --constitutional '2 of (operator, ben)'"
     host.run(f"{REQUEST} --sign-with ben change-rules {rules}")
     copy = host.keep_copy("copy")
-    (message,) = host.rotate("--key ben").splitlines()
+    assert "no quorum has signed" in host.run("rotation begin --key ben", ExitStatus.REFUSED).stderr
+    (message,) = host.rotate("--key ben --yes", ExitStatus.WAITING).splitlines()
     assert "no quorum has signed" in message
     assert list_openers_of_newest_key(copy, host.data) == MODULES
 
@@ -125,7 +126,11 @@ def test_nothing_is_renewed_without_a_backup_of_the_root_secrets_or_beside_a_run
 
     host.run("backup setup --to target --with-root-slots")
     (host.folder / "target").rename(host.folder / "unmounted")
-    assert re.search("no full backup was stored|backups do not work", host.run("rotation begin").stderr)
+    refusal = host.run("rotation begin", ExitStatus.REFUSED).stderr
+    assert re.search("no full backup was stored|backups do not work", refusal)
+    assert read_rotation(host.data)["number"] == 1
+    advised = re.search("if the answer is yes, run: keystead (.*)", refusal)[1]
+    assert "healed     no" in host.run(advised, ExitStatus.WAITING).stdout
     host.run("rotation pause")
     (host.folder / "unmounted").rename(host.folder / "target")
     assert DomainOperator(host.service).state.members == members

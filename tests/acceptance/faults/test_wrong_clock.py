@@ -61,7 +61,8 @@ def test_nothing_is_destroyed_until_the_operator_confirms_the_clock(tmp_path):
     with running_ahead(data, 365, *options) as service:
         assert get_outcome(service.create_client().encrypt, KeyId=needed, Plaintext=b"x") == "NotFoundException"
         wait_until(lambda: needed in find_hold(data))
-        run(data, "rotation", "begin")
+        begun = run_keystead_command("rotation", "begin", "--yes", "--data", str(data))
+        assert begun.returncode in {0, 6}, begun.stderr  # the backups may not have caught up with the clock
         wait_until(lambda: read_rotation(data)["stage"] == "resealed")
 
     with running_keystead(data, *options) as service:

@@ -157,7 +157,8 @@ def test_the_copy_outlasts_a_rotation_but_not_the_procedure(tmp_path: Path, othe
 
 
 def show_that_rotations_are_not_enough(host: Host, copy: KeptCopy, stolen: dict[str, str]) -> None:
-    host.type("keystead rotation begin --key $data/coordinator/operator_key")  # without a quorum, it does not heal
+    # Without a quorum, it does not heal.
+    host.type("keystead rotation begin --yes --key $data/coordinator/operator_key || test $? = 6")
     wait_until(lambda: read_rotation(host.data)["stage"] == "retired")
     assert list_accepted_keys(host, copy, "module-1") == ACCEPTED_KEYS
     host.type(

@@ -32,6 +32,7 @@ ASKING_COMMANDS = {
     "admin/provision/changes/emergency_mode.py": ["host emergency on"],
     "admin/provision/changes/take_over.py": ["take-over"],
     "admin/provision/changes/trust_commands.py": ["host trust switch"],
+    "admin/provision/healing/command.py": ["rotation begin"],
     "admin/provision/setup/join_hosts.py": ["host accept"],
     "admin/recovery/following.py": ["recovery offer", "recovery attest", "recovery finish"],
     "admin/repository/clock.py": ["repository confirm-clock"],

@@ -1,7 +1,7 @@
 """``keystead rotation``: controls the rotation of domain keys, and shows its progress."""
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Collection, Coroutine, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -41,6 +41,7 @@ _MEANING_BY_STAGE: Final = {
     "resealing": "the keys are being encrypted under the new domain key",
     "resealed": "the keys are now encrypted under the new domain key",
     "retired": "the old domain key is out of use, but not destroyed yet",
+    "aborted": "no more keys are rewrapped, and the old domain key stays until another rotation",
 }
 _RUNNING_STAGES: Final = frozenset(
     stage.name.lower()
@@ -110,14 +111,14 @@ def sign_order(
     return coordination.SignedRotationCommand(order, signer, signature)
 
 
-def read_healing(domain: DomainDirectory, status: RotationStatus) -> Healing:
-    """Return whether the latest rotation has healed, according to the verified documents."""
+def read_healing(domain: DomainDirectory, old_keys: Collection[bytes], begun: int) -> Healing:
+    """Return whether a rotation of these domain keys heals, according to the verified documents."""
 
     def read_request(version: int) -> change_request.ChangeRequest | None:
         token = domain.files.read_domain_token(version)
         return change_request.CODEC.decode(domain_token.decode_body(token).approved.request) if token else None
 
-    return judge_rotation(domain.state, status.old, status.begun, read_request)
+    return judge_rotation(domain.state, old_keys, begun, read_request)
 
 
 def exchange_with_coordinator(data: Path, order: coordination.SignedRotationCommand | None) -> RotationStatus:
@@ -152,7 +153,7 @@ def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
     if status.number and (status.new is not None or status.stage in _RUNNING_STAGES):
         healing = Healing(None)
         with suppress(OperatorError, OSError):  # the progress is of use without it
-            healing = read_healing(read_domain(DomainDocumentLocation(data=Path())), status)
+            healing = read_healing(read_domain(DomainDocumentLocation(data=Path())), status.old, status.begun)
         report = msgspec.structs.replace(report, healing=healing)
     print_report(report, as_json=as_json)
     if not as_json:
@@ -257,7 +258,8 @@ def _print_domain_key_destruction_advice(report: RotationReport) -> None:
 def _format_rate(report: RotationReport) -> str:
     limit = f", at most {report.limit}" if report.limit else ""
     left = "" if report.seconds_left is None else f", {format_elapsed(0, report.seconds_left * 1000)} left"
-    return f" ({report.rate} per second{limit}{left})" if report.left else ""
+    is_aborted = report.stage == RotationStage.ABORTED.name.lower()
+    return f" ({report.rate} per second{limit}{left})" if report.left and not is_aborted else ""
 
 
 async def _follow_progress() -> RotationStatus:

@@ -25,7 +25,8 @@ from keystead.core.domain.succession import verify_next_domain_token
 from keystead.core.domain_key_rotation import healing
 from keystead.core.protocols.coordination import RotationAction, SignedRotationCommand
 from keystead.errors import ForbiddenError, OperatorError, QuorumNotMet, Refusal, StateMismatch
-from keystead.host.advice import format_command
+from keystead.host.advice import format_command, format_remote_command
+from keystead.host.questions import require_yes
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_message
@@ -43,8 +44,21 @@ class _Host(NamedTuple):
     advance: Callable[[renewals.Call], renewals.Progress]
 
 
-def begin_rotation(place: Path | RemoteHost, approval: Approval, *, as_json: bool) -> int:
-    """Renew the modules if that is safe, and begin a rotation either way. Paths must be absolute."""
+class _Plan(NamedTuple):
+    """What a rotation that begins now can do about earlier copies of the modules."""
+
+    challenge: bytes
+    progress: renewals.Progress
+    """The host's first answer."""
+    obstacle: tuple[str, str] | None
+    """Why an earlier copy will open the new domain key, and what would change that."""
+
+
+def begin_rotation(place: Path | RemoteHost, approval: Approval, *, yes: bool, as_json: bool) -> int:
+    """Renew the modules if that is safe, and begin a rotation. Paths must be absolute.
+
+    If healing is set up but prevented, this asks first, and returns WAITING.
+    """
     exchange = partial(rotation.exchange_with_coordinator, place) if isinstance(place, Path) else place.rotate
     before = exchange(None)
     orders = [rotation.sign_order(before, RotationAction.BEGIN, 0, sign) for sign in approval.list_signers()]
@@ -55,14 +69,19 @@ def begin_rotation(place: Path | RemoteHost, approval: Approval, *, as_json: boo
         )
     with _open_host(place, approval) as host:
         domain = host.fetch_domain()
-        progress, outcome = _heal(host, domain.state, approval, orders)
+        plan = _plan_healing(host, domain, orders)
+        is_prevented = plan.obstacle is not None and plan.progress.is_set_up
+        if plan.obstacle and is_prevented:
+            problem, cure = plan.obstacle
+            question = f"An earlier copy of a module's disk will open the new domain key, as {problem}. Rotate anyway?"
+            require_yes(question, yes=yes, outcome="no rotation was begun", otherwise=f"to heal: {cure}")
+        outcome = _judge_earlier_renewals(domain) if plan.progress.obstacle else _heal(host, approval, plan)
     begun = exchange(orders[0])
-    outcome = outcome or rotation.read_healing(domain, begun)
-    if progress.obstacle and not outcome.healed and healing.list_renewable_members(domain.state):
-        problem, cure = progress.obstacle
+    if plan.obstacle:
+        problem, cure = plan.obstacle
         print_message(f"an earlier copy of a module's disk opens the new domain key, as {problem}; to heal: {cure}")
     rotation.print_report(replace(rotation.build_rotation_report(begun), healing=outcome), as_json=as_json)
-    return ExitStatus.DONE
+    return ExitStatus.WAITING if is_prevented else ExitStatus.DONE
 
 
 @contextmanager
@@ -87,26 +106,41 @@ def _advance_here(data: Path, call: renewals.Call) -> renewals.Progress:
         return call_at(pod or data, renewals.advance, call)
 
 
-def _heal(
-    host: _Host, state: DomainState, approval: Approval, orders: Sequence[SignedRotationCommand]
-) -> tuple[renewals.Progress, healing.Healing | None]:
-    """Return the host's first answer, and the result unless nothing was renewed."""
-    if not _is_quorum(state, {OperatorId(order.operator) for order in orders}):
-        cure = f"repeat --key or --agent for a whole quorum next time, or {renewals.BY_HAND}"
-        return renewals.Progress(obstacle=("no quorum has signed", cure)), None
-    call = renewals.Call(SystemRandomness().generate_bytes(_RANDOM_BYTES))
-    progress = host.advance(call)
+def _plan_healing(host: _Host, domain: DomainDirectory, orders: Sequence[SignedRotationCommand]) -> _Plan:
+    """Ask the host which modules it can renew. This changes nothing in the domain."""
+    state = domain.state
+    has_quorum = _is_quorum(state, {OperatorId(order.operator) for order in orders})
+    challenge = SystemRandomness().generate_bytes(_RANDOM_BYTES)
+    progress = host.advance(renewals.Call(challenge, has_quorum=has_quorum))
+    if not has_quorum and not progress.obstacle:
+        cure = f"repeat --key or --agent for a whole quorum, or {renewals.BY_HAND}"
+        progress = replace(progress, obstacle=("no quorum has signed", cure))
+    renewable = healing.list_renewable_members(state)
     if progress.obstacle:
-        return progress, None
+        is_needless = not renewable or _judge_earlier_renewals(domain).healed
+        return _Plan(challenge, progress, None if is_needless else progress.obstacle)
+    if left_out := [state.members_by_id[member].name for member in renewable if member not in progress.remaining]:
+        problem = f"no working automatic backup has the root secret of {', '.join(left_out)}"
+        return _Plan(challenge, progress, (problem, f"on each host, follow {format_remote_command('status')}"))
+    return _Plan(challenge, progress, None)
+
+
+def _judge_earlier_renewals(domain: DomainDirectory) -> healing.Healing:
+    """Return what a rotation achieves that begins now. Operators may have renewed the modules by hand."""
+    return rotation.read_healing(domain, [key.id for key in domain.state.domain_keys], HostClock().now())
+
+
+def _heal(host: _Host, approval: Approval, plan: _Plan) -> healing.Healing:
+    """Renew the members that the host has offered, and return the result; raises OperatorError."""
     stopped = "no rotation was begun"
     again = f"repeat {format_command('rotation', 'begin')}"
     try:
-        state = _renew_members(host, approval, call.challenge, progress)
+        state = _renew_members(host, approval, plan.challenge, plan.progress)
     except Refusal as refusal:
         raise ForbiddenError(f"{stopped}, because a renewal is invalid: {refusal}", again) from None
     except OperatorError as error:
         raise type(error)(f"{stopped}: {error.problem}", f"{error.next_step}; then {again}") from None
-    return progress, healing.summarize_renewals(state, state.version + 1, progress.remaining)
+    return healing.summarize_renewals(state, state.version + 1, plan.progress.remaining)
 
 
 def _is_quorum(state: DomainState, signers: set[OperatorId]) -> bool:

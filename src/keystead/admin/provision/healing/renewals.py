@@ -37,6 +37,7 @@ from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 
 BY_HAND: Final = "renew each module by hand before a rotation (docs/how-to/rotate-domain-keys.md#heal-by-hand)"
+_NO_ROOT_SECRETS: Final = ("the automatic backups omit the root secrets, which a renewal replaces", BY_HAND)
 _INSTALL_TIMEOUT_SECONDS: Final = 120.0
 
 
@@ -46,6 +47,8 @@ class Call(msgspec.Struct, frozen=True):
     challenge: bytes
     approved: ApprovedRequest | None = None
     remaining: Sequence[ModuleId] = ()
+    has_quorum: bool = True
+    """Without one, the host only says whether healing is set up."""
 
 
 class Progress(msgspec.Struct, frozen=True):
@@ -58,6 +61,8 @@ class Progress(msgspec.Struct, frozen=True):
     """The token of the renewal that was installed."""
     obstacle: tuple[str, str] | None = None
     """Why no member can be renewed, and what would change that. Only in answer to the first call."""
+    is_set_up: bool = True
+    """False if the host is known to have no automatic backups with the root secrets."""
 
 
 def advance(data: Path, call: Call) -> Progress:
@@ -68,7 +73,11 @@ def advance(data: Path, call: Call) -> Progress:
             token = _install(data, call.approved)
             return Progress(call.remaining, _prepare(data, call.remaining, call.challenge), token)
         try:
-            _require_backups_with_root_secrets(data)
+            if missing := _find_missing_setup(data):
+                return Progress(obstacle=missing, is_set_up=False)
+            if not call.has_quorum:
+                return Progress()
+            _require_working_backups()
             _require_renewable_domain(data)
             members = _choose_members(data)
             return Progress(members, _prepare(data, members, call.challenge, is_first=True))
@@ -78,21 +87,21 @@ def advance(data: Path, call: Call) -> Progress:
             return Progress(obstacle=(f"this user may not use {error.filename}", "run the command as root"))
 
 
-def _require_backups_with_root_secrets(data: Path) -> None:
+def _find_missing_setup(data: Path) -> tuple[str, str] | None:
+    """Return what healing needs and the operators have not chosen, and how to get it."""
     if continuous_files.read_policy(data) is None:
-        raise ForbiddenError("there are no automatic backups", format_setup_command(data))
+        return "there are no automatic backups", format_setup_command(data)
     catalog = continuous_files.read_catalog(data)
-    if catalog is not None and catalog.entries:
-        _require_root_secrets(catalog.entries[-1].proof)
+    if catalog is not None and catalog.entries and catalog.entries[-1].proof is Proof.CHECKED:
+        return _NO_ROOT_SECRETS
+    return None
+
+
+def _require_working_backups() -> None:
     # An ordered backup of a host that has gone back in time would hide the newer data from a restore.
     continuous = asyncio.run(read_continuous_backup_status())
     if continuous is None or continuous.failing or continuous.host_rolled_back:
         raise ForbiddenError("the automatic backups do not work", f"follow {format_command('status')}")
-
-
-def _require_root_secrets(proof: Proof) -> None:
-    if proof is Proof.CHECKED:
-        raise ForbiddenError("the automatic backups omit the root secrets, which a renewal replaces", BY_HAND)
 
 
 def _require_renewable_domain(data: Path) -> None:
@@ -183,7 +192,8 @@ def _prove_backup(data: Path) -> None:
     notices.require_current_settings(data)
     entry = setup.order_backup(data, setup.require_policy(data), TerminalDialog())
     setup.require_passed_test(entry)
-    _require_root_secrets(entry.proof)
+    if entry.proof is Proof.CHECKED:
+        raise ForbiddenError(*_NO_ROOT_SECRETS)
 
 
 def _install(data: Path, approved: ApprovedRequest) -> bytes:

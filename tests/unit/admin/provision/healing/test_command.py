@@ -1,6 +1,7 @@
 """The operator's computer signs only fresh renewals, whatever a host answers."""
 
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import pytest
 from msgspec.structs import replace
@@ -26,7 +27,7 @@ class Host:
         self.key.write_bytes(self.domain.keys["officer"].dump())
 
     def fetch_domain(self):
-        return SimpleNamespace(state=self.domain.state, hash=self.domain.hash)
+        return SimpleNamespace(state=self.domain.state, hash=self.domain.hash, files=MagicMock())
 
     def install(self, approved):
         encoded = change_request.APPROVED_REQUEST_CODEC.encode(approved)
@@ -43,7 +44,10 @@ class Host:
 
     def heal(self, signer="officer"):
         orders = [SignedRotationCommand(b"", self.domain.operators[signer].id, b"")]
-        return command._heal(self, self.domain.state, Approval(keys=(self.key,)), orders)  # noqa: SLF001
+        plan = command._plan_healing(self, self.fetch_domain(), orders)  # noqa: SLF001
+        if plan.progress.obstacle:
+            return plan, None
+        return plan, command._heal(self, Approval(keys=(self.key,)), plan)  # noqa: SLF001
 
 
 @pytest.fixture
@@ -61,6 +65,13 @@ def test_a_quorum_renews_every_member_and_the_coordinator_none(host):
     assert {member.sealing for member in host.domain.state.members} == before
     assert host.heal()[1].healed
     assert before.isdisjoint(member.sealing for member in host.domain.state.members)
+
+
+def test_a_member_that_the_host_leaves_out_is_an_obstacle(host):
+    left_out = host.domain.state.members_by_id[host.members.pop()].name
+    plan, outcome = host.heal()
+    assert left_out in plan.obstacle[0]
+    assert (bool(outcome.renewed), outcome.healed) == (True, False)
 
 
 def test_a_host_gets_one_signature_for_each_member(host):
