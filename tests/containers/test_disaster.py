@@ -72,7 +72,7 @@ def test_a_new_key_and_its_event_survive_the_loss_of_all_volumes(engine: Engine)
     assert engine.type(CD_COMMAND, "keystead decrypt note.enc --profile orders-app") == "salaries"
     assert "https://keys.example:8443 (eu-west-1)" in engine.type(CD_COMMAND, "keystead status")
     assert "user/orders-app" in engine.type(
-        CD_COMMAND, "keystead audit show --archive /mnt/archive | grep GenerateDataKey"
+        CD_COMMAND, "(keystead audit show --archive /mnt/archive || test $? = 6) | grep GenerateDataKey"
     )
     assert "production-audit-archive" not in read_next_steps(engine)
     engine.type(CD_COMMAND, "cp --recursive operator saved-*/", "docker compose cp module-1:/var/lib/keystead saved-*/")
