@@ -48,7 +48,7 @@ def test_if_it_cannot_read_them_it_serves_only_after_the_advised_command(tmp_pat
 
 
 def test_up_and_status_advise_a_restore_that_keeps_the_revocation(tmp_path: Path) -> None:
-    data, leaver, colleague = revert_past_revocation(tmp_path, "principal replace-keys")
+    data, leaver, colleague = revert_past_revocation(tmp_path, "principal replace-keys", "backup now")
     refusal = run_keystead_command("up", "--data", str(data), "--port", "0", "--cores", "1").stderr
     restore = re.search(r"keystead (restore .*) ; or else", refusal)[1]
     assert restore in run_keystead_command("status", "--data", str(data)).stderr

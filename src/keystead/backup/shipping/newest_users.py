@@ -24,6 +24,15 @@ def find_newest_users(store: SegmentStore, numbers: Sequence[int], known: int) -
     return versions
 
 
+def choose_restore_time(last_segment_time: int, now: int, heartbeat_ms: int) -> int:
+    """Return a whole second after all that a host backed up before its revert, and before the chain that begins now.
+
+    The full backup that new keys of the identity store need can be up to a heartbeat later than the last segment.
+    """
+    latest = min(last_segment_time + 2 * heartbeat_ms, now - 1000)
+    return max(latest, last_segment_time + 1000) // 1000 * 1000
+
+
 def _read_version(store: SegmentStore, chain: Sequence[int], generation: int) -> Iterator[bytes]:
     for _, segment in filter(None, store.read_each(reversed(chain))):
         if segment.generations.get(IDENTITY_STORE_NAME) != generation:

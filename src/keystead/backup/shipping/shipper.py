@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.backup.shipping.gaps import GapFinder
-from keystead.backup.shipping.newest_users import find_newest_users
+from keystead.backup.shipping.newest_users import choose_restore_time, find_newest_users
 from keystead.backup.state import state_files
 from keystead.backup.state.host_files import HostFiles
 from keystead.backup.state.origin import Origin
@@ -352,13 +352,15 @@ class JournalShipper:
         if versions and self._context.pass_on_users is not None:
             # With a shared database, the other hosts have kept the changes that a reverted host has lost.
             is_reverted = self._is_from_snapshot(newest.segment) and not self._context.is_database_shared
-            end = state_files.NewerUsersTime(versions[max(versions, key=lambda version: version.generation)])
-            with suppress(OSError):  # it only completes an advised command, and must not delay the revocations
-                await run_in_thread(
-                    self._context.disk.write, state_files.NEWER_USERS_TIME_FILE, msgspec.json.encode(end)
-                )
+            await self._record_time_of_users(versions[max(versions, key=lambda version: version.generation)])
             await self._context.pass_on_users(NewerUsers(tuple(versions), is_reverted))
         self._compared_users = newest.link
+
+    async def _record_time_of_users(self, last_segment_time: int) -> None:
+        time = choose_restore_time(last_segment_time, self._context.clock.now(), HEARTBEAT_INTERVAL_MS)
+        content = msgspec.json.encode(state_files.NewerUsersTime(time))
+        with suppress(OSError):  # it only completes an advised command, and must not hold up the revocations
+            await run_in_thread(self._context.disk.write, state_files.NEWER_USERS_TIME_FILE, content)
 
     async def _void_drills_if_domain_reverted(self, newest: StoredSegment) -> None:
         """The lost versions may have changed the secret on a medium or in an HSM, which has not gone back."""

@@ -41,7 +41,7 @@ def _advise_restoring_users(data: Path) -> str:
         return "restore the state before the rollback (docs/how-to/kubernetes-restore.md)"
     try:
         record = read_state_file(data, state_files.NEWER_USERS_TIME_FILE, state_files.NewerUsersTime)
-        restore = describe_restore(data, "--until", "TIME" if record is None else _format_next_second(record.time))
+        restore = describe_restore(data, "--until", "TIME" if record is None else _format_time(record.time))
     except OSError:
         return "run this command as root to see how to restore them"
     if restore is None:
@@ -49,5 +49,5 @@ def _advise_restoring_users(data: Path) -> str:
     return f"keep this data, and restore the state before the rollback {restore}"
 
 
-def _format_next_second(time: int) -> str:
-    return datetime.fromtimestamp(time // 1000 + 1, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+def _format_time(time: int) -> str:
+    return datetime.fromtimestamp(time // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

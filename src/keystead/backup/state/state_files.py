@@ -126,7 +126,6 @@ class NewerUsersTime(msgspec.Struct, frozen=True):
     """Up to which time a restore gives a reverted host the users that it has forgotten."""
 
     time: int
-    """That of the last segment with those users. Later segments are from the reverted host."""
 
 
 class BackupFailure(msgspec.Struct, frozen=True):

@@ -91,6 +91,7 @@ class _SegmentsToReplay(NamedTuple):
     numbers: Sequence[int]
     """The chain's segment numbers, up to the start of the next chain, without those that the full backup covers."""
     is_newest: bool
+    """Whether no later chain has changes that the restore wants."""
 
 
 def read_starting_point(directory: Path) -> RestoreStartingPoint:
@@ -220,7 +221,7 @@ async def _replay_backup_segments(
         files = BackupFileUpdater(directory, DomainId(bytes.fromhex(manifest.domain)))
         replay = _SegmentReplayer(database, files, range(_read_segment_time(store, start), manifest.taken + 1))
         await replay.read_last_journal_position(manifest.taken)
-        chains = list(_list_segment_chains(store, numbers))
+        chains = list(_list_segment_chains(store, numbers, until))
         # Try chains that started after the requested time last. Such a chain may continue from a rollback, and then
         # lacks the state that existed at that time.
         chains.sort(key=lambda candidate: until is not None and candidate.chain.time > until)
@@ -253,16 +254,22 @@ def _read_segment_time(store: SegmentStore, reference: SegmentReference) -> int:
     return 0 if stored is None else stored.segment.time
 
 
-def _list_segment_chains(store: SegmentStore, numbers: Sequence[int]) -> Iterator[_SegmentsToReplay]:
+def _list_segment_chains(store: SegmentStore, numbers: Sequence[int], until: int | None) -> Iterator[_SegmentsToReplay]:
     """Group these segment numbers into chains (unbroken series of backup segments), and yield the newest first.
 
     A chain is found only if at least one of its segments is authentic.
     """
-    is_newest = True
+    later: SegmentChain | None = None
     while (newest := store.read_newest(numbers)) is not None:
-        first = bisect_left(numbers, newest.segment.chain.first_number)
-        yield _SegmentsToReplay(newest.segment.chain, numbers[first:], is_newest)
-        numbers, is_newest = numbers[:first], False
+        chain = newest.segment.chain
+        first = bisect_left(numbers, chain.first_number)
+        yield _SegmentsToReplay(chain, numbers[first:], later is None or _is_rollback_after(until, chain, later))
+        numbers, later = numbers[:first], chain
+
+
+def _is_rollback_after(until: int | None, chain: SegmentChain, later: SegmentChain) -> bool:
+    """Return whether a rollback after ``until`` has ended a chain, which then has the last state before that time."""
+    return until is not None and until < later.time and later.follows_rollback and not chain.follows_rollback
 
 
 def _read_segment_chain(store: SegmentStore, numbers: Iterable[int], previous: SegmentReference) -> Iterator[Segment]:
