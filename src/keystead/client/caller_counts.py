@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from keystead.core.audit.event_counts import CORRECTED_OPERATIONS, list_counted_operations
+from keystead.core.audit.event_counts import CORRECTED_OPERATIONS, list_counted_operations, qualify_caller
 
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
@@ -36,6 +36,10 @@ def split_period(start: int, end: int | None, now: float) -> Iterator[dict[str, 
         yield {"StartTime": start, "PeriodInMinutes": _DAY_SECONDS // 60}
 
 
+def _read_callers(response: Mapping[str, Any]) -> Counter[str]:
+    return Counter({entry["Name"]: entry["Count"] for entry in response.get("Principals", response["Callers"])})
+
+
 class CallerCounter:
     """Adds up the answers to several queries, with what they lack."""
 
@@ -44,7 +48,7 @@ class CallerCounter:
         self._client = client
         self._operations = operations
         self.counts: Counter[tuple[str, bool]] = Counter()
-        """By the caller's name, and whether the requests failed."""
+        """By caller, such as ``user/NAME``, and whether the requests failed. Before level 13, a caller has no kind."""
         self.other_operations: Counter[str] = Counter()
         self.unattributed = 0
         """At most this many requests came from callers who are not counted."""
@@ -70,6 +74,16 @@ class CallerCounter:
             callers = self._attribute(query, response, total, unwanted)
         self.counts += Counter({(name, query["HasError"]): count for name, count in callers.items()})
 
+    def skip_unused_time(self, arn: str, start: int, now: float) -> int:
+        """Return a later slot to begin with, if a key has no events before it. That saves two queries per window."""
+        attribute = {"AttributeKey": "ResourceName", "AttributeValue": arn}
+        for slot in range(int(now - now % SLOT_SECONDS) - _MAX_WINDOW_SECONDS, start, -_MAX_WINDOW_SECONDS):
+            times = {"StartTime": start, "EndTime": slot - 1}
+            page = self._request("Keystead.LookupEvents", LookupAttributes=[attribute], **times, MaxResults=1)
+            if not (page["Events"] or page.get("NextToken")):
+                return slot
+        return start
+
     def _recount(self, query: Mapping[str, Any], response: Mapping[str, Any], total: int) -> Counter[str] | None:
         """Count single events, whose IDs reveal repeats on any host; None if there are too many.
 
@@ -78,20 +92,20 @@ class CallerCounter:
         found = filter(self._is_wanted, (entry["Name"] for entry in response["Operations"]))
         if total > _MAX_RECOUNTED_PAGES * _EVENTS_PER_PAGE or not CORRECTED_OPERATIONS.isdisjoint(found):
             return None
-        callers, is_complete = self._list_callers(query, _MAX_RECOUNTED_PAGES)
+        callers, is_complete = self._list_callers(query, _MAX_RECOUNTED_PAGES, has_kinds="Principals" in response)
         return callers if is_complete else None
 
     def _attribute(
         self, query: Mapping[str, Any], response: Mapping[str, Any], total: int, unwanted: int
     ) -> Counter[str]:
         """Return the callers of the wanted requests in a response of CountEvents."""
-        callers = Counter({entry["Name"]: entry["Count"] for entry in response["Callers"]})
+        callers = _read_callers(response)
         if self._operations and self._count_wanted(response) < total:
             callers = Counter({name: self._count_for_caller(query, name) for name in callers})
         is_complete = callers.total() >= total - unwanted
         # A rare caller is the most interesting one, but the service names only the ten most frequent ones.
         if self._operations and not is_complete:
-            listed, is_complete = self._list_callers(query, _MAX_LISTED_PAGES)
+            listed, is_complete = self._list_callers(query, _MAX_LISTED_PAGES, has_kinds="Principals" in response)
             callers |= listed
         if not is_complete:
             self.unattributed += max(total - unwanted - callers.total(), 0)
@@ -105,11 +119,11 @@ class CallerCounter:
 
     def _count_for_caller(self, query: Mapping[str, Any], name: str) -> int:
         response = self._request("Keystead.CountEvents", **query, Username=name)
-        # The filter also matches the name of a session, with which a role could put its requests on someone else.
-        is_unambiguous = all(entry["Name"] == name for entry in response["Callers"])
+        # A bare name also matches that of a session, with which a role could put its requests on someone else.
+        is_unambiguous = _read_callers(response).keys() <= {name}
         return self._count_wanted(response) if is_unambiguous else 0
 
-    def _list_callers(self, query: Mapping[str, Any], pages: int) -> tuple[Counter[str], bool]:
+    def _list_callers(self, query: Mapping[str, Any], pages: int, *, has_kinds: bool) -> tuple[Counter[str], bool]:
         """Count single events, and return whether these were all."""
         attribute = {"AttributeKey": "ResourceName", "AttributeValue": query["ResourceName"]}
         request = {"LookupAttributes": [attribute], "StartTime": query["StartTime"], "EndTime": query.get("EndTime")}
@@ -123,7 +137,8 @@ class CallerCounter:
                 if event["EventName"] in wanted and ("errorCode" in details) == query["HasError"]:
                     identity = details["userIdentity"]
                     role = identity.get("sessionContext", {}).get("sessionIssuer", {}).get("userName")
-                    callers[event["EventId"]] = role or event.get("Username") or f"account:{identity['accountId']}"
+                    name = role or event.get("Username") or f"account:{identity['accountId']}"
+                    callers[event["EventId"]] = qualify_caller(name, is_role=bool(role)) if has_kinds else name
             if not (token := page.get("NextToken")):
                 break
         return Counter(callers.values()), not token

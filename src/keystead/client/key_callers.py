@@ -1,24 +1,29 @@
 """``keystead key who``: who has used a key, and whether that answer is complete."""
 
+import json
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from typing import Final, NamedTuple
 
 import msgspec
 
 from keystead import errors
 from keystead.client.caller_counts import SLOT_SECONDS, CallerCounter, split_period
 from keystead.client.connection import connect
-from keystead.client.key_names import describe_key
+from keystead.client.key_names import describe_key, expand_key_name
 from keystead.client.key_reports import format_timestamp, warn_of_related_keys
 from keystead.client.kms_client import KmsClient
-from keystead.core.audit.event_counts import list_counted_operations
+from keystead.core.audit.event_counts import get_caller_kind, list_counted_operations, strip_caller_kind
 from keystead.core.operations.table import OPERATIONS
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
+from keystead.identifiers import is_key_id, key_arn, key_id_from_arn
 from keystead.output import formatting
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.result import Remark, Result, Table
+
+_MAX_PAGES_TO_FIND_KEY: Final = 4
 
 
 class CallersQuery(msgspec.Struct, frozen=True):
@@ -45,6 +50,21 @@ class Caller(msgspec.Struct):
     name: str
     succeeded: int = 0
     failed: int = 0
+    kind: str = ""
+    """``user``, ``role``, ``root`` or ``account``; empty while the service does not tell users from roles."""
+
+    @property
+    def label(self) -> str:
+        """The name as other commands take it, such as ``role/NAME``."""
+        return f"{self.kind}/{self.name}" if self.kind in {"user", "role"} else self.name
+
+
+class _Key(NamedTuple):
+    arn: str
+    created: float = 0
+    """0 if the key has ended, and its metadata with it."""
+    is_known: bool = True
+    """False if the service has no record of it, as after its deletion."""
 
 
 class CallersReport(msgspec.Struct, frozen=True):
@@ -69,7 +89,7 @@ class CallersReport(msgspec.Struct, frozen=True):
 def list_callers(options: ConnectionOptions, query: CallersQuery) -> Result:
     """Return the callers of operations with a key. The status is ``WAITING`` if some may be missing."""
     key = query.key
-    audit_command = formatting.format_command("audit", "show", "--key", key)
+    audit_command = _format_audit_command(key)
     _parse_period(query, HostClock().now())  # a wrong time is reported even without credentials
     with connect(options) as client:
         try:
@@ -103,7 +123,10 @@ def describe_callers(key: str, report: CallersReport, audit_command: str) -> Res
         remarks.append(
             Remark("the numbers are sums over several hosts: a request that was repeated on another host counts twice")
         )
-    rows = [(caller.name, str(caller.succeeded), str(caller.failed)) for caller in report.callers]
+    if not all(caller.kind for caller in report.callers):
+        finish = formatting.format_command("upgrade", "finish")
+        remarks.append(Remark(f"a user and a role of the same name count together until an operator runs {finish}"))
+    rows = [(caller.label, str(caller.succeeded), str(caller.failed)) for caller in report.callers]
     return Result(
         report=msgspec.structs.replace(report, coverage=coverage),
         lines=[Table(("caller", "succeeded", "failed"), rows)] if rows else [],
@@ -118,15 +141,21 @@ def fetch_callers(client: KmsClient, query: CallersQuery) -> CallersReport:
     start, end = _parse_period(query, now_ms)
     operations = _expand_operations(query)
     effects = sorted({OPERATIONS[name].effect.upper() for name in operations}) or ["USE"]
-    metadata = describe_key(client, query.key)
-    arn = metadata["Arn"]
-    if end is None or metadata["CreationDate"] < end:
-        start = max(start, metadata["CreationDate"])
+    arn, created, is_known = _find_key(client, query.key)
+    if not (is_known or _has_events(client, arn)):
+        raise errors.NotFoundError(
+            f"there is no key {query.key} in {client.region}, and no event of one",
+            f"check the ID and --region; for older events, run on each host: {_format_audit_command(query.key)}",
+        )
+    if end is None or created < end:
+        start = max(start, created)
     last_use = {}
     with suppress(errors.ServiceError):  # the caller may lack this permission
         last_use = client.request("GetKeyLastUsage", KeyId=arn)["KeyLastUsage"]
     counter = CallerCounter(client, operations)
-    first_slot = int(max(start, metadata["CreationDate"]) // SLOT_SECONDS * SLOT_SECONDS)
+    first_slot = int(max(start, created) // SLOT_SECONDS * SLOT_SECONDS)
+    if not created:
+        first_slot = counter.skip_unused_time(arn, first_slot, end or now_ms / 1000)
     for window in split_period(first_slot, end, now_ms / 1000):
         for has_error in (False, True):
             counter.add({**window, "ResourceName": arn, "Effects": effects, "HasError": has_error})
@@ -134,6 +163,44 @@ def fetch_callers(client: KmsClient, query: CallersQuery) -> CallersReport:
     is_selected = (end is None or used < end) and (not operations or last_use.get("Operation") in operations)
     report = build_report(arn, start, counter, used if is_selected else 0)
     return msgspec.structs.replace(report, until="" if end is None else format_timestamp(end), operations=operations)
+
+
+def _find_key(client: KmsClient, key: str) -> _Key:
+    """Return a key that may have been shredded or deleted, because its events outlast it."""
+    name = expand_key_name(key)
+    try:
+        metadata = describe_key(client, name)
+        return _Key(metadata["Arn"], metadata["CreationDate"])
+    except errors.ServiceError as error:
+        if error.code != "NotFoundException":
+            raise
+    with suppress(errors.ServiceError):
+        return _Key(client.request("Keystead.DescribeShredding", KeyId=name)["KeyId"])
+    if is_key_id(name):
+        return _Key(key_arn(client.region, client.account, name), is_known=False)
+    if key_id_from_arn(name):
+        return _Key(name, is_known=False)
+    raise errors.NotFoundError(
+        f"no key in {client.region} has the name {key}",
+        f"check the name with {formatting.format_command('key', 'list')}; for a shredded or deleted key, give its ID",
+    )
+
+
+def _has_events(client: KmsClient, arn: str) -> bool:
+    """Whether a key has ever been used or changed. Failed requests do not count: they can name any key."""
+    request = {"LookupAttributes": [{"AttributeKey": "ResourceName", "AttributeValue": arn}]}
+    token = None
+    for _ in range(_MAX_PAGES_TO_FIND_KEY):
+        page = client.request("Keystead.LookupEvents", **request, NextToken=token)
+        if any("errorCode" not in json.loads(event["CloudTrailEvent"]) for event in page["Events"]):
+            return True
+        if not (token := page.get("NextToken")):
+            return False
+    return True  # applications still ask for it
+
+
+def _format_audit_command(key: str) -> str:
+    return formatting.format_command("audit", "show", "--key", key)
 
 
 def resolve_query(query: CallersQuery) -> Period:
@@ -173,7 +240,10 @@ def _expand_operation(typed: str) -> list[str]:
 def build_report(arn: str, start: float, counter: CallerCounter, last_use: float = 0) -> CallersReport:
     """Return the callers since ``start``, in seconds, and what may be missing."""
     names = dict.fromkeys(name for (name, _), _ in counter.counts.most_common())
-    callers = [Caller(name, counter.counts[name, False], counter.counts[name, True]) for name in names]
+    callers = [
+        Caller(strip_caller_kind(name), counter.counts[name, False], counter.counts[name, True], get_caller_kind(name))
+        for name in names
+    ]
     gaps = list(_describe_gaps(counter, start))
     # The key's own record also reveals losses that no module knows of, such as a disk that went back to a snapshot.
     if last_use and last_use >= start and not callers:

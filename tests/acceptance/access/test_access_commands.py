@@ -164,7 +164,7 @@ def test_the_users_of_a_key_are_found_by_the_names_that_are_shown(run, key: str,
     run(f"access import {user}.profile")
     run(f"encrypt --profile {user} --key {key} plain -o message")
     run(f"decrypt --profile {user} message", None)
-    expected = [{"name": user, "succeeded": 1, "failed": 1}]
+    expected = [{"name": user, "succeeded": 1, "failed": 1, "kind": "user"}]
     wait_until(lambda: json.loads(run(f"key who {key} --json", None))["callers"] == expected)
     for command in ("audit show", "usage"):
         assert "GenerateDataKey" in run(f"{command} --key {key} --principal {user}")

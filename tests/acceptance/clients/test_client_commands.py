@@ -664,7 +664,7 @@ def test_shred_warns_of_recent_use_but_does_not_stop_a_script(shell: Shell, clie
     wait_until(lambda: shell.read_json("key", "list", name, "--unused", "0") == [])
     type_at_next_prompt(monkeypatch, "no")
     assert "used recently" in shell.run("key", "shred", name, status=ExitStatus.REFUSED)
-    assert "key who" not in shell.run("key", "shred", name, "--yes")  # which would no longer find the key
+    assert "key who" not in shell.run("key", "shred", name, "--yes")  # it is too late to ask
 
 
 def test_the_advice_for_a_suspended_key_reinstates_it(shell: Shell, name: str) -> None:

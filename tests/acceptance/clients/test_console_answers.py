@@ -218,7 +218,7 @@ def test_a_frozen_module_makes_the_hour_incomplete_and_doubles_no_request(page, 
         assert ended.returncode == ExitStatus.DONE
         return json.loads(ended.stdout)["callers"]
 
-    assert retry_until_success(ask_who) == [{"name": "root", "succeeded": 6, "failed": 0}]
+    assert retry_until_success(ask_who) == [{"name": "root", "succeeded": 6, "failed": 0, "kind": "root"}]
     open_view(page, f"#/events?key={key}&operation=Encrypt")
     expect(get_events(page)).to_have_count(6)
 

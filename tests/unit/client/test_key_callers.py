@@ -71,3 +71,19 @@ def test_a_request_on_two_hosts_counts_once_or_the_answer_says_so(next_token, su
     assert [caller.succeeded for caller in result.report.callers] == [succeeded]
     assert any("counts twice" in remark.text for remark in result.remarks) == bool(next_token)
     assert result.status == ExitStatus.DONE
+
+
+@pytest.mark.parametrize(
+    ("principals", "rows"),
+    [
+        ({"Principals": [{"Name": f"{kind}/app", "Count": 1} for kind in ("role", "user")]}, ["role/app", "user/app"]),
+        ({}, ["app"]),
+    ],
+    ids=["level 13", "level 12"],
+)
+def test_a_role_is_told_from_a_user_or_the_answer_says_so(principals, rows):
+    counter = CallerCounter(SimpleNamespace(request=lambda *_, **__: COMPLETE | principals), ())
+    counter.add({"HasError": False})
+    result = describe_callers("key", build_report("key", 100, counter), "audit")
+    assert [caller.label for caller in result.report.callers] == rows
+    assert any("count together" in remark.text for remark in result.remarks) != bool(principals)

@@ -71,6 +71,24 @@ def _parse_caller_and_operation(encoded: bytes) -> tuple[str, str, str, str]:
     return claims.account, name or f"account:{claims.account}", "", claims.action
 
 
+def qualify_caller(name: str, *, is_role: bool) -> str:
+    """Return ``user/NAME`` or ``role/NAME``. The root user and other accounts keep their names."""
+    if is_role:
+        return f"role/{name}"
+    return name if get_caller_kind(name) else f"user/{name}"
+
+
+def get_caller_kind(caller: str) -> str:
+    """Return ``user``, ``role``, ``root`` or ``account``; empty for the bare name of a user or role."""
+    kind = caller.replace(":", "/").partition("/")[0]
+    return kind if kind != caller or kind == "root" else ""
+
+
+def strip_caller_kind(caller: str) -> str:
+    """Return the name of a caller without ``user/`` or ``role/``."""
+    return caller.rpartition("/")[2]
+
+
 def list_counted_operations(effects: Collection[str]) -> list[str]:
     """Return the operations that use key material, read stored data or change it, as ``effects`` selects."""
     also = ENCRYPTING_WRITE_OPERATIONS if "use" in effects else frozenset()
@@ -107,6 +125,11 @@ def validate_event_counts(
         until=counts.until if statement is None else statement.time,
         is_current=statement is not None and statement.time > now - MAX_MODULE_SIGNATURE_AGE_MS,
     )
+
+
+def merge_namesakes(callers: Iterable[tuple[str, int]], limit: int) -> tuple[tuple[str, int], ...]:
+    """Rank callers by their names alone, so that a user and a role of one name count together."""
+    return rank_names_by_event_count(((strip_caller_kind(caller), events) for caller, events in callers), limit)
 
 
 def rank_names_by_event_count(counted: Iterable[tuple[str, int]], limit: int) -> tuple[tuple[str, int], ...]:

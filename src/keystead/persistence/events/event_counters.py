@@ -14,7 +14,12 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.audit.event_counts import CounterKey, list_counted_operations, rank_names_by_event_count
+from keystead.core.audit.event_counts import (
+    CounterKey,
+    list_counted_operations,
+    qualify_caller,
+    rank_names_by_event_count,
+)
 from keystead.core.protocols.event_counts import MAX_RANKING_ENTRIES, TIME_SLOT_DURATION_MS, CountQuery, Ranking
 from keystead.primitives.digest import sha256
 
@@ -50,11 +55,11 @@ _SELECT_TIME_SLOT_COUNTS: Final = f"""
         SELECT (SELECT max(slot) FROM counters WHERE account = :account AND slot >= :first AND slot < used_slot)
         FROM used WHERE used_slot IS NOT NULL
     )
-    SELECT slot, caller, operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*) FROM (
+    SELECT slot, caller, session <> '', operation, has_error, sum(events * ({_FILTER_CONDITION_SQL})), count(*) FROM (
         SELECT counters.* FROM used CROSS JOIN counters ON account = :account AND slot = used_slot AND key = :key
         LIMIT :limit
     )
-    GROUP BY slot, caller, operation, has_error ORDER BY slot DESC
+    GROUP BY slot, caller, session <> '', operation, has_error ORDER BY slot DESC
 """  # noqa: S608 - only constants
 """Steps from each used slot to the one before it, so that the counters of other keys are never read."""
 _SELECT_FIRST_TIME_SLOT_OVER_LIMIT: Final = """
@@ -141,11 +146,11 @@ def read_totals(database: sqlite3.Connection, account: int | None, query: CountQ
             since = (slot + 1) * TIME_SLOT_DURATION_MS
             break
         period = periods[(slot - query.first_slot) // query.slots_per_period]
-        for _, caller, operation, has_error, events, _ in rows:
+        for _, caller, is_role, operation, has_error, events, _ in rows:
             # A counter is negative if a change was corrected in the slot after its own.
             if events > 0 and (not query.effects or operation in counted_operations):
                 period[has_error] += events
-                callers[caller] += events
+                callers[qualify_caller(caller, is_role=is_role)] += events
                 operations[operation] += events
     keys, keys_since = (
         (_report_event_count_for_one_key(database, parameters, callers.total()), 0)

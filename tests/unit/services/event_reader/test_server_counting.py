@@ -85,6 +85,10 @@ def test_events_of_all_modules_are_counted_by_period_caller_key_and_operation(ho
             {"StartTime": host.start + 3600, "Succeeded": 3, "Failed": 1},
         ],
         "Callers": [{"Name": "root", "Count": 7}],
+        "Principals": [{"Name": "root", "Count": 7}],
+        "CallerCount": 1,
+        "KeyCount": 2,
+        "OperationCount": 3,
         "Keys": [
             {"Name": key_arn(REGION, ACCOUNT, busy), "Count": 4},
             {"Name": key_arn(REGION, ACCOUNT, quiet), "Count": 3},
@@ -309,3 +313,15 @@ def test_a_name_with_its_kind_counts_only_that_caller(host: EventLookupHost) -> 
         host.front_ends[0].submit_one("CreateKey", b"{}", principal=claims.principal, attached=claims.attached)
     totals = {"bob": 7, "user/bob": 1, "assumed-role/payments/bob": 2, "role/bob": 4, "user/payments": 0}
     assert {name: sum(get_ranking(count(host, Username=name), "Callers").values()) for name in totals} == totals
+
+
+def test_a_user_and_a_role_of_one_name_are_counted_apart_from_level_13_on(host: EventLookupHost) -> None:
+    for claims in [make_user_claims("bob"), *[make_session_claims("bob", "job")] * 2]:
+        host.front_ends[0].submit_one("CreateKey", b"{}", principal=claims.principal, attached=claims.attached)
+    response = count(host)
+    assert (get_ranking(response, "Principals"), response["CallerCount"]) == ({"role/bob": 2, "user/bob": 1}, 2)
+    assert get_ranking(response, "Callers") == {"bob": 3}
+    host.format_level = 12
+    response = count(host)
+    assert (get_ranking(response, "Callers"), response["CallerCount"]) == ({"bob": 3}, 1)
+    assert "Principals" not in response

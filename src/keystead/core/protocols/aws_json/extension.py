@@ -769,11 +769,17 @@ class CountEventsResponse(Shape, frozen=True, kw_only=True):
     periods: list[EventPeriod]
     """Every period, oldest first."""
     callers: list[NamedCount]
-    """The ten users and roles with the most events. Another account is named ``account:`` and its ID."""
+    """The ten names of users and roles with the most events. Another account is named ``account:`` and its ID."""
+    principals: list[NamedCount] | None = None
+    """The same with ``user/NAME`` and ``role/NAME`` apart; absent until the upgrade to 0.13 is finished."""
     keys: list[NamedCount]
     """The ARNs of the ten keys with the most events."""
     operations: list[NamedCount]
     """The ten operations with the most events."""
+    caller_count: int
+    """The number of different callers. Like the next two numbers, it includes up to 1,000 for each module."""
+    key_count: int
+    operation_count: int
     keys_complete_since: Timestamp | None = None
     """The counts of keys may omit events before this time; absent if they cover all periods."""
     may_include_repeats: bool | None = None

@@ -7,7 +7,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from keystead.core.audit.event_counts import ValidatedEventCounts, rank_names_by_event_count, validate_event_counts
+from keystead.core.audit.event_counts import (
+    ValidatedEventCounts,
+    get_caller_kind,
+    merge_namesakes,
+    rank_names_by_event_count,
+    validate_event_counts,
+)
 from keystead.core.audit.event_pages import select_one_result_per_module
 from keystead.core.operations.access.events import EventAuthorizationResponse
 from keystead.core.protocols.aws_json import extension
@@ -17,7 +23,6 @@ from keystead.core.protocols.event_counts import (
     TIME_SLOT_DURATION_MS,
     AuditTrailCounts,
     CountQuery,
-    Ranking,
 )
 from keystead.core.protocols.signed import get_active_member_keys
 from keystead.errors import Refusal
@@ -75,6 +80,11 @@ class CountEventsStage(EventStage):
         start_ms, end_ms = query.first_slot * TIME_SLOT_DURATION_MS, query.time_slots.stop * TIME_SLOT_DURATION_MS
         completeness = describe_gaps_in_audit_results(found, self._domain.state, start_ms, end_ms, departure_ms)
         keys_since = max((module.keys_since for module in counts), default=0)
+        callers = [entry for module in counts for entry in module.callers]
+        keys = [entry for module in counts for entry in module.keys]
+        operations = [entry for module in counts for entry in module.operations]
+        has_kinds = all(get_caller_kind(caller) for caller, _ in callers)
+        names = merge_namesakes(callers, len(callers))
         return extension.CountEventsResponse(
             periods=[
                 extension.EventPeriod(
@@ -84,9 +94,13 @@ class CountEventsStage(EventStage):
                 )
                 for index, slot in enumerate(query.time_slots[:: query.slots_per_period])
             ],
-            callers=_merge_rankings(module.callers for module in counts),
-            operations=_merge_rankings(module.operations for module in counts),
-            keys=_merge_rankings(module.keys for module in counts),
+            callers=_list_top_names(names),
+            principals=_list_top_names(callers) if has_kinds else None,
+            operations=_list_top_names(operations),
+            keys=_list_top_names(keys),
+            caller_count=len(dict(callers if has_kinds else names)),
+            key_count=len(dict(keys)),
+            operation_count=len(dict(operations)),
             keys_complete_since=keys_since / _MS_PER_SECOND if keys_since else None,
             complete_since=completeness.since,
             complete_until=completeness.until,
@@ -94,6 +108,6 @@ class CountEventsStage(EventStage):
         )
 
 
-def _merge_rankings(rankings: Iterable[Ranking]) -> list[extension.NamedCount]:
-    ranked = rank_names_by_event_count(chain.from_iterable(rankings), _MAX_ENTRIES_PER_TOP_LIST)
+def _list_top_names(counted: Iterable[tuple[str, int]]) -> list[extension.NamedCount]:
+    ranked = rank_names_by_event_count(counted, _MAX_ENTRIES_PER_TOP_LIST)
     return [extension.NamedCount(name=name, count=count) for name, count in ranked]
