@@ -17,7 +17,11 @@ import msgspec
 from keystead.backup.shipping.shipper import run_in_thread
 from keystead.backup.state import copy_mark
 from keystead.bootstrap.migration import delete_kept_files_when_obsolete, migrate_region
-from keystead.bootstrap.runtime.continuous_backup import build_continuous_backup, read_drill_metrics
+from keystead.bootstrap.runtime.continuous_backup import (
+    build_continuous_backup,
+    keep_publishing_faults,
+    read_drill_metrics,
+)
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, run_event_loop, wait_for_stop_signal
 from keystead.bootstrap.runtime.self_tests import create_disk_tests
@@ -191,7 +195,7 @@ async def _serve(config: Path, configuration: CoordinatorConfiguration) -> None:
     )
     delete_kept_files = delete_kept_files_when_obsolete(own, measured_database)
     loops = (retention.run(), journal.run(), rollbacks.run(), backup.run(), publish_level, delete_kept_files)
-    background_tasks = list(map(asyncio.create_task, loops))
+    background_tasks = list(map(asyncio.create_task, (*loops, keep_publishing_faults(backup, domain))))
     stopped = asyncio.create_task(wait_for_stop_signal())
     volume = VolumeMonitor(domain, HostClock())
     volume.poll()

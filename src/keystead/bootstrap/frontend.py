@@ -33,6 +33,7 @@ from keystead.core.protocols.aws_json.extension import (
 from keystead.core.protocols.monitoring import MonitoringReport, build_report
 from keystead.core.request_ids import RequestIdGenerator
 from keystead.host import compose, cores, service_names, system
+from keystead.host.backup_health import read_backup_faults
 from keystead.host.config import other_hosts, request_quotas, schema
 from keystead.host.listener import load_certificate, open_listener, require_tls_unless_loopback
 from keystead.identifiers import Region
@@ -370,5 +371,6 @@ def _build_post_authorization_stages(
             clocks.get_host_reports,
             clock,
             __version__,
+            read_backup_faults=partial(read_backup_faults, served_region.documents),
         )
     return stages | events.by_region_and_operation

@@ -3,13 +3,13 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from keystead.admin.backup.status.automatic_status import MAX_BACKUP_AGE_MS
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.kmip import status as kmip_status
 from keystead.admin.status.facts import HostFacts, read_values
 from keystead.admin.status.next_steps import suggest_log_or_start
 from keystead.client.access.principal_names import format_grant_command
 from keystead.core import metrics, module_metrics
+from keystead.core.backup.health import MAX_BACKUP_AGE_MS
 from keystead.core.certificate_expiry import find_expiring_certificates
 from keystead.core.clocks import MAX_HOST_SKEW_MS
 from keystead.core.common_metrics import BLOCKED_AUDIT_CLEANUPS_METRIC, FAILING_WORK_METRIC, Metric

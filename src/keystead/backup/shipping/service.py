@@ -13,8 +13,9 @@ from keystead.backup.state import state_files
 from keystead.backup.state.state_files import BackupFailure, BackupProgress, BackupSettings
 from keystead.backup.target.targets import describe_failure
 from keystead.core import metrics
+from keystead.core.backup.health import BackupFault, list_backup_faults
 from keystead.core.common_metrics import Sample
-from keystead.core.failures import classify_backup_error
+from keystead.core.failures import classify_backup_error, parse_code
 from keystead.core.ports import Clock, Disk
 from keystead.errors import FormatError, KeysteadError
 from keystead.host.newer_users import FirstRoundSignal
@@ -57,7 +58,9 @@ class ContinuousBackup:
         """Whether any round since the start has done so, or there was no target to compare with."""
         self._settings: bytes | None = None
         self._complete_at_start = 0
-        self._is_failing = False
+        self._failure: BackupFailure | None = None
+        """That of the last round."""
+        self._has_ended_round = False
         self._shipper: JournalShipper | None = None
         self._upload_lock = asyncio.Lock()
 
@@ -68,11 +71,17 @@ class ContinuousBackup:
         shipper = self._shipper
         complete_at = self._complete_at_start if shipper is None else shipper.complete_at
         yield metrics.CONTINUOUS_BACKUP_LAG_METRIC.sample(max(self._clock.now() - complete_at, 0) / 1000)
-        yield metrics.CONTINUOUS_BACKUP_FAILING_METRIC.sample(self._is_failing)
+        yield metrics.CONTINUOUS_BACKUP_FAILING_METRIC.sample(self._failure is not None)
         yield metrics.FULL_BACKUP_NEEDED_METRIC.sample(shipper is not None and shipper.needs_full_backup)
         yield metrics.HOST_ROLLBACK_DETECTED_METRIC.sample(shipper is not None and shipper.was_rolled_back)
         if self._full_backups is not None:
             yield from self._full_backups.collect_samples()
+
+    def list_faults(self) -> list[BackupFault] | None:
+        """Return what is wrong with the backups; None while they are off, or the target has not been tried."""
+        code = None if self._failure is None else parse_code(self._failure.code)
+        faults = list_backup_faults(self.collect_samples(), code)
+        return faults if faults or self._has_ended_round else None
 
     async def run(self) -> None:
         """Run the continuous backup according to its current settings, until cancelled."""
@@ -83,7 +92,7 @@ class ContinuousBackup:
             if settings is None and self._first_round is not None:
                 await self._first_round.switch_off()
             self._complete_at_start = self._read_last_up_to_date_time()
-            self._shipper, self._is_failing = None, False
+            self._shipper, self._failure, self._has_ended_round = None, None, False
             self._is_up_to_date = False
             self._compared_shipper = None
             # Upload in separate tasks, so that new settings can cancel an upload even if the target hangs.
@@ -124,7 +133,7 @@ class ContinuousBackup:
                 self._report("continuous_backup_failed", reason=failure.reason)
             if self._first_round is not None:
                 await self._first_round.announce()
-            self._is_failing = failure is not None
+            self._failure, self._has_ended_round = failure, True
             self._is_up_to_date = failure is None and not has_backlog
             await self._publish_failure(failure)
             await self._publish_report()

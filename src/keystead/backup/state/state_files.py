@@ -13,6 +13,7 @@ from keystead.core.backup.segments import BACKUP_ENCRYPTION_KEY_BYTES, SegmentCh
 from keystead.core.domain.state import DomainState
 from keystead.core.journal import Checkpoint
 from keystead.errors import FormatError
+from keystead.host.backup_health import BACKUP_HEALTH_FILE
 from keystead.host.newer_users import FIRST_ROUND_FILE, NEWER_USERS_NAME
 from keystead.persistence.stores.sealed_file import parse_header
 from keystead.primitives.randomness import SystemRandomness
@@ -39,6 +40,7 @@ HOST_ONLY_FILES: Final = NOTICE_FILES | {
     NEWER_USERS_NAME,
     NEWER_USERS_TIME_FILE,
     FIRST_ROUND_FILE,
+    BACKUP_HEALTH_FILE,
     SETTINGS_FILE,
     PROGRESS_FILE,
     LAST_FULL_BACKUP_FILE,

@@ -1,5 +1,6 @@
 """Builds a coordinator's continuous backup."""
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -22,15 +23,18 @@ from keystead.backup.target.full_store import FullBackupStore
 from keystead.backup.target.locations import open_segment_store, open_stream
 from keystead.bootstrap.runtime.process import ServiceLog
 from keystead.core import metrics
+from keystead.core.backup.health import MIN_FORMAT_LEVEL_FOR_BACKUP_HEALTH
 from keystead.core.clock_gaps import AgeMeter
 from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import DomainState
 from keystead.errors import RepositoryError
+from keystead.host import backup_health
 from keystead.host.config.schema import CoordinatorConfiguration
 from keystead.host.newer_users import FirstRoundLock, NewerUsersMailbox, RoundCounter, is_in_pod
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.database import Database
+from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines.database_copy import copy_database
 from keystead.persistence.engines.engine import is_postgresql_url
 from keystead.primitives.randomness import SystemRandomness
@@ -86,6 +90,15 @@ def build_continuous_backup(
         is_database_shared=is_shared,
         first_round=RoundCounter(database) if is_in_pod() else FirstRoundLock(documents),
     )
+
+
+async def keep_publishing_faults(backup: ContinuousBackup, documents: Path) -> None:
+    """Tell this host's front ends what is wrong with the backups, until cancelled."""
+    while True:
+        await asyncio.sleep(backup_health.PUBLISH_INTERVAL_SECONDS)
+        with suppress(OSError):
+            if read_data_format_level(HostDisk(documents)) >= MIN_FORMAT_LEVEL_FOR_BACKUP_HEALTH:
+                await run_in_thread(backup_health.publish_backup_faults, documents, backup.list_faults())
 
 
 async def read_drill_metrics(

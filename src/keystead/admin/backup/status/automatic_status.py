@@ -16,7 +16,8 @@ from keystead.backup.full import recovery_keys
 from keystead.backup.state import continuous_files, state_files
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.full_files import TargetReport
-from keystead.core.backup.catalog import DAY_MS, BackupEntry, BackupPolicy, Proof, count_overdue
+from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof, count_overdue
+from keystead.core.backup.health import MAX_BACKUP_AGE_MS
 from keystead.core.backup.segments import derive_stream_id
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
 from keystead.core.failures import FailureCode
@@ -27,7 +28,6 @@ from keystead.host.layout import LayoutName
 from keystead.host.system import HostClock
 from keystead.output.formatting import format_command, format_elapsed
 
-MAX_BACKUP_AGE_MS: Final = 2 * DAY_MS
 FAILED_TEST_ADVICE: Final = "keep the earlier backups, and see docs/how-to/back-up-and-restore.md#if-a-test-fails"
 ON_HOST_WARNING: Final = Finding(
     "backup-target-on-host",

@@ -13,6 +13,7 @@ from keystead.admin.common.monitoring import query_first_process
 from keystead.backup.state import state_files
 from keystead.backup.state.continuous_files import read_failure_reason, read_foreign_origin, read_newer_notice
 from keystead.core import metrics
+from keystead.core.backup.health import MAX_LAG_SECONDS
 from keystead.core.failures import Failure, FailureCode
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.host.advice import complete_commands, get_layout
@@ -21,7 +22,6 @@ from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.output.formatting import format_command, format_elapsed
 from keystead.primitives import presence
 
-MAX_LAG_SECONDS: Final = 60
 _CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
 
 

@@ -37,6 +37,7 @@ from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
 from keystead.host import service_names, system
+from keystead.host.backup_health import BACKUP_HEALTH_FILE
 from keystead.host.config import other_hosts, production, schema
 from keystead.host.config.other_hosts import PeerHost, PeerHostAddresses
 from keystead.host.config.service_table import SERVICES
@@ -245,7 +246,7 @@ def read_public_documents(data: Path) -> dict[str, bytes]:
     # A compromised coordinator could put symbolic links into the domain directory to get secret files copied into
     # the invitation, so those are not followed.
     documents = {}
-    local_files = {other_hosts.DISCOVERED_HOSTS_FILE, clones.MACHINES_FILE}
+    local_files = {other_hosts.DISCOVERED_HOSTS_FILE, clones.MACHINES_FILE, BACKUP_HEALTH_FILE}
     for path in sorted((data / DOMAIN_DIRECTORY).iterdir()):
         with suppress(FileNotFoundError):  # pruned meanwhile
             if presence.is_file(path) and path.name not in local_files and path.suffix != ".new":

@@ -552,6 +552,25 @@ class BackupOfDomain(Shape, frozen=True, kw_only=True):
     tested_date: Timestamp | None = None
 
 
+class FindingOfDomain(Shape, frozen=True, kw_only=True):
+    """Something that needs attention, with the code that it has in ``keystead status``."""
+
+    code: str
+    severity: str
+    """PROBLEM, WARNING, MISSING or NOTE."""
+    message: str
+    next_step: str
+    command: str | None = None
+    """The command for that step, to be run on a host."""
+
+
+class UncheckedPart(Shape, frozen=True, kw_only=True):
+    """Something that only ``keystead status`` on a host can check."""
+
+    code: str
+    message: str
+
+
 class DescribeDomainResponse(Shape, frozen=True, kw_only=True):
     """The state of the domain as reported by the front end; no security module verifies it."""
 
@@ -566,6 +585,9 @@ class DescribeDomainResponse(Shape, frozen=True, kw_only=True):
     rotation: RotationOfDomain | None = None
     last_backup: BackupOfDomain | None = None
     warnings: list[str]
+    findings: list[FindingOfDomain]
+    not_checked: list[UncheckedPart]
+    """What the findings do not cover."""
 
 
 class LookupAttribute(Shape, frozen=True, kw_only=True):

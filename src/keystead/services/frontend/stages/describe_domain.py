@@ -1,12 +1,13 @@
 """Completes DescribeDomain: once a module has authorized the request, gathers the front end's view of its domain."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.core import domain_description
+from keystead.core import domain_description, domain_findings
+from keystead.core.backup.health import BackupFault
 from keystead.core.clocks import HostClockReport
 from keystead.core.domain.change_preview import list_state_warnings
 from keystead.core.domain_key_rotation.rotation import Rotation, RotationStage
@@ -34,6 +35,8 @@ class DescribeDomainStage:
         hosts: Callable[[], Mapping[str, HostClockReport | None]],
         clock: Clock,
         software_version: str,
+        *,
+        read_backup_faults: Callable[[int], Sequence[BackupFault] | None],
     ) -> None:
         """``modules`` returns the IDs of responsive modules, and ``hosts`` the other hosts' latest reports."""
         self._domain = domain
@@ -41,6 +44,7 @@ class DescribeDomainStage:
         self._modules = modules
         self._hosts = hosts
         self._clock = clock
+        self._read_backup_faults = read_backup_faults
         self._software_version = software_version
 
     async def complete(self, admitted: AdmittedRequest, executed: ExecutedRequest) -> ExecutedRequest:
@@ -61,7 +65,7 @@ class DescribeDomainStage:
             await self._modules(),
         )
         state, progress = self._domain.state, self._progress
-        return extension.DescribeDomainResponse(
+        domain = extension.DescribeDomainResponse(
             domain_id=state.domain.hex(),
             domain_version=state.version,
             software_version=self._software_version,
@@ -75,6 +79,15 @@ class DescribeDomainStage:
             rotation=rotation,
             last_backup=await self._describe_last_backup(),
             warnings=list(list_state_warnings(state)),
+            findings=[],
+            not_checked=[],
+        )
+        now = self._clock.now()
+        faults = self._read_backup_faults(now)
+        return replace(
+            domain,
+            findings=domain_findings.list_findings(domain, state, faults, now),
+            not_checked=domain_findings.list_unchecked(domain, faults),
         )
 
     async def _describe_last_backup(self) -> extension.BackupOfDomain | None:

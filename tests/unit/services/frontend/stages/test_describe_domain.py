@@ -100,7 +100,7 @@ async def fetch_description(domain, progress, policies=(OPERATORS_POLICY,)):
         return {domain.hosts[0].member.id}
 
     outcome = FrontEnd(domain).submit_one(DESCRIBE_DOMAIN_OPERATION, b"{}", account_policies=policies)
-    stage = DescribeDomainStage(domain, progress, modules, dict, domain.clock, "9.9")
+    stage = DescribeDomainStage(domain, progress, modules, dict, domain.clock, "9.9", read_backup_faults=lambda _: None)
     outcome = (await stage.complete(None, ExecutedRequest(outcome))).outcome
     return json.loads(bytes(outcome.body)) if outcome.body else outcome.code
 
@@ -250,3 +250,9 @@ def test_hosts_are_the_links_that_the_domain_lists(domain):
     ]
     assert {host.status for host in describe_hosts(state, {})} == {"UNKNOWN"}
     assert describe_hosts(domain.state, {}) == []
+
+
+def test_backups_count_as_unchecked_until_the_coordinator_reports(domain):
+    answer = simulate(lambda: fetch_description(domain, RewrappingRepository(domain)))
+    assert [finding["Code"] for finding in answer["Findings"]] == ["module-unreachable", "no-current-backup"]
+    assert {"automatic-backups", "rotation-blocker"} <= {part["Code"] for part in answer["NotChecked"]}
