@@ -69,6 +69,18 @@ class KmsClient:
         self._credentials, self._user_agent = credentials, user_agent
         self._signer = AUTH_TYPE_MAPS[signature_version]
         self._http = HttpSession(endpoint, ca_bundle)
+        self._signature_version, self.ca_bundle = signature_version, ca_bundle
+
+    def connect_to[T: KmsClient](self, kind: type[T], endpoint: str) -> T:
+        """Return a client of another service of the installation, with the same credentials and certificates."""
+        return kind(
+            endpoint,
+            self.region,
+            self._credentials,
+            signature_version=self._signature_version,
+            ca_bundle=self.ca_bundle,
+            user_agent=self._user_agent,
+        )
 
     def call(self, operation: str, body: bytes) -> HttpResponse:
         """Send one KMS request and return the response; raises OperatorError."""

@@ -15,6 +15,11 @@ def read_url(data: Path) -> str:
     return endpoint.read_endpoint_file(data).url
 
 
+def read_identity_url(data: Path) -> str | None:
+    """Return the URL of the identity service, if there is one; raises OperatorError."""
+    return endpoint.read_endpoint_file(data).identity or None
+
+
 def find_other_endpoint(data: Path) -> str | None:
     """Return a URL in the user's AWS configuration that is not the one of this directory."""
     try:

@@ -286,12 +286,13 @@ def test_a_key_is_managed_through_its_whole_life_cycle(page, service, kms):
     grant = kms.create_grant(KeyId=key, GranteePrincipal="arn:aws:iam::000000000000:root", Operations=["Decrypt"])
     confirm_change(page, "Rotate now", "The key is rotated.")
     confirm_change(page, "Rotate automatically", "The key rotates automatically.", Period="90")
-    confirm_change(page, "Add tag", "The tag is added.", Name="team", Value="red")
+    confirm_change(page, "Add tag", "The tag is added.", Name=" team ", Value=" red")
     expect(page.get_by_role("row").filter(has_text="Decrypt only")).to_have_count(1)
     assert kms.get_key_rotation_status(KeyId=key)["RotationPeriodInDays"] == 90
     assert find_accessibility_violations(page) == []
     access = page.get_by_label("Who can use it").last
-    expect(access.get_by_role("row", name="This account")).to_contain_text(["kms:*", "Decrypt"])
+    expect(access.get_by_role("row", name="root")).to_contain_text(["All operations"])
+    expect(page.get_by_text("the identity service could not be asked")).to_be_visible()
     expect(page.get_by_text("keystead access who arn:")).to_be_visible()
     confirm_change(page, f"Revoke grant {grant['GrantId'][:16]} for root", "The grant is revoked.")
     confirm_change(page, "Remove tag team", "The tag is removed.")
@@ -495,7 +496,7 @@ def test_the_domain_is_shown_once_an_operator_allows_it(page, service):
     module.send_signal(signal.SIGSTOP)
     try:
         page.reload()
-        expect(page.get_by_text("No response from module-2")).to_be_visible()
+        expect(page.get_by_text("module-2 cannot be reached")).to_be_visible()
     finally:
         module.send_signal(signal.SIGCONT)
     expect(page.locator("[aria-current=step]")).to_have_text(re.compile("Retire the old one|Drop it"))
@@ -517,17 +518,19 @@ def test_the_domain_view_gives_the_age_of_the_last_proof(tabs, tmp_path):
         open_view(page, "#/domain")
         (tmp_path / "target").mkdir()
         setup = ("setup", "--to", f"{tmp_path}/target", "--recovery-key", f"{tmp_path}/recovery.key")
-        write_unencrypted_file(service.data, tmp_path / "earlier.backup", root_slots=True)
+        with ThreadPoolExecutor() as executor:  # Playwright occupies this thread's event loop
+            executor.submit(write_unencrypted_file, service.data, tmp_path / "earlier.backup", root_slots=True).result()
         page.reload()
         expect(page.get_by_text("never proved")).to_be_visible()
         assert run_keystead_command("backup", *setup, "--data", str(service.data)).returncode == 0
         page.reload()
         expect(page.get_by_text("last proved")).to_be_visible()
-        with ThreadPoolExecutor() as executor:  # Playwright occupies this thread's event loop
+        with ThreadPoolExecutor() as executor:
             aging = ("UPDATE backups SET taken = taken - ?", (3 * DAY_MS,))
             executor.submit(modify_repository, service.data, aging).result()
         page.reload()
-        expect(page.get_by_text("last proved 3 days ago")).to_be_visible()
+        expect(page.get_by_text("no full backup of the last two days")).to_be_visible()
+        expect(page.locator(".figures")).to_contain_text("3 days agoneeds attention")
 
 
 def test_the_chart_marks_hours_with_incomplete_events(page):

@@ -62,7 +62,8 @@ def get_total(page):
 def tenants(kms):
     """Return the IDs of keys by tenant. Tenant 1 has the newest key."""
     numbers = range(TENANTS, 0, -1)
-    return {number: create_key(kms, Tags=[{"TagKey": "tenant", "TagValue": str(number)}]) for number in numbers}
+    tags = {number: [{"TagKey": "tenant", "TagValue": str(number)}] for number in numbers}
+    return {number: create_key(kms, Description="A customer", Tags=tags[number]) for number in numbers}
 
 
 def test_an_order_covers_keys_that_were_not_loaded_and_outlasts_a_visit_to_a_key(page, kms, tenants):
@@ -106,6 +107,52 @@ def test_beyond_5000_keys_only_the_order_of_creation_covers_all(page):
 def test_the_key_with_exactly_the_searched_tag_comes_first(page, tenants):
     open_view(page, "#/keys?text=tenant=1")
     expect(page.locator("tbody a").first).to_have_text(tenants[1])
+
+
+def test_an_exact_match_comes_first_beside_a_word_of_the_description_and_after_a_sort(page, tenants):
+    links = page.locator("tbody a")
+    page.get_by_role("button", name="Key", exact=True).click()
+    for text in ("tenant=1 customer", "tenant = 1"):
+        page.get_by_label("Search").fill(text)
+        wait_until_idle(page)
+        expect(links.first).to_have_text(tenants[1])
+    expect(page.locator("[aria-sort]")).to_have_count(0)
+    for sorted_columns in (1, 1, 0):
+        page.get_by_role("button", name="Created").click()
+        wait_until_idle(page)
+        expect(page.locator("[aria-sort]")).to_have_count(sorted_columns)
+    expect(links.first).to_have_text(tenants[1])
+
+
+def test_a_row_shows_the_name_and_the_tag_that_matched(page, kms):
+    key = create_key(kms, Tags=[{"TagKey": name, "TagValue": "needle" if name == "z" else "x"} for name in "abcdz"])
+    for name in ("aardvark", "zebra"):
+        kms.create_alias(AliasName=f"alias/{name}", TargetKeyId=key)
+    open_view(page, "#/keys?text=zebra+needle")
+    expect(page.locator("tbody a")).to_have_text(["zebra"])
+    expect(page.locator("tbody .chip").first).to_have_text("z=needle")
+
+
+@pytest.mark.usefixtures("tenants")
+def test_more_keys_are_added_to_the_rows_and_back_returns_to_the_position(page):
+    links = page.locator("tbody a")
+    first = links.first.element_handle()
+    page.get_by_role("button", name="Show more").click()
+    expect(links).to_have_count(100)
+    assert first.evaluate("(link) => link.isConnected")
+    links.nth(80).click()
+    expect(page.get_by_role("heading", name="Overview")).to_be_visible()
+    page.go_back()
+    expect(links.nth(80)).to_be_in_viewport()
+
+
+@pytest.mark.usefixtures("tenants")
+def test_an_outage_during_a_sort_is_not_blamed_on_the_search(page):
+    page.route("**/*.SearchKeys", lambda route: route.fulfill(**NO_ANSWER))
+    page.get_by_role("button", name="Last used").click()
+    expect(page.get_by_role("alert")).to_contain_text("front end does not answer")
+    expect(page.get_by_text("The others could not be loaded")).to_be_visible()
+    expect(page.get_by_text("Narrow the search")).to_have_count(0)
 
 
 @pytest.mark.usefixtures("tenants")
@@ -172,10 +219,10 @@ def test_a_user_is_told_from_a_session_with_the_same_name(page, service, kms, tm
             call_operation(service.endpoint, credentials, "us-east-1", "Encrypt", KeyId=key, Plaintext="eA==")
         denied.value.close()
     for caller, shown in {
-        "arn:aws:iam::000000000000:user/bob": ["bob"],
-        "payments/bob": ["payments/bob"],
-        "role/payments": ["payments/bob"],
-        "bob": ["payments/bob", "bob"],
+        "arn:aws:iam::000000000000:user/bob": ["user/bob"],
+        "payments/bob": ["assumed-role/payments/bob"],
+        "role/payments": ["assumed-role/payments/bob"],
+        "bob": ["assumed-role/payments/bob", "user/bob"],
     }.items():
         open_view(page, f"#/events?caller={caller}")
         expect(get_events(page).locator("[data-column=Caller] > div:first-child")).to_have_text(shown)
@@ -317,13 +364,26 @@ def test_a_taken_name_creates_no_key_and_the_next_attempt_uses_the_form(page, km
     before = count_keys()
     page.get_by_role("button", name="Create key").click()
     dialog = page.get_by_role("dialog")
-    for name, tags, refusal in (("payroll", "", "already exists"), ("second", "team", "write NAME=VALUE")):
+    for _ in range(2):
+        dialog.get_by_role("button", name="Add another tag").click()
+
+    def fill_tags(*tags):
+        for row, (name, value) in enumerate(tags):
+            dialog.get_by_label("Tag name").nth(row).fill(name)
+            dialog.get_by_label("Tag value").nth(row).fill(value)
+
+    for name, tags, refusal in (
+        ("payroll", [], "already exists"),
+        ("second", [("", "red")], "The value red has no name"),
+        ("second", [("team", "red"), ("team ", "blue")], "Two tags have the name team"),
+        ("second", [("aws:team", "red"), ("", "")], "A tag is not valid"),
+    ):
         dialog.get_by_label("Alias").fill(name)
-        dialog.get_by_label("Tags").fill(tags)
+        fill_tags(*tags)
         dialog.get_by_role("button", name="Create key").click()
         expect(dialog.get_by_role("alert")).to_contain_text(refusal)
     assert count_keys() == before
-    dialog.get_by_label("Tags").fill("team=red \n\ncost center=7\n")
+    fill_tags(("team ", " red"), ("", ""), ("cost center", "7"))
     dialog.get_by_label("Usage").select_option("SIGN_VERIFY")
     dialog.get_by_role("button", name="Create key").click()
     expect(page.get_by_role("heading", name="second")).to_be_visible()
@@ -378,10 +438,13 @@ def test_two_grants_to_one_user_have_different_dialogs(page, kms):
 def test_the_commands_on_the_pages_of_keys_lead_on(page, service, kms, company_keys, tmp_path):
     default = kms.create_key()["KeyMetadata"]["KeyId"]
     open_view(page, f"#/keys/{default}")
-    expect(page.get_by_text("Identity policies are not shown")).to_be_visible()
     expect(page.get_by_text("Fetched at")).to_be_visible()
-    commands = [page.get_by_text("keystead access who"), *page.get_by_text("keystead key allow").all()]
-    assert [run_shown_command(service, command).returncode for command in commands] == [0, 0, 0]
+    assert run_shown_command(service, page.get_by_text("keystead access who")).returncode == 0
+    for label in ("Shred", "Suspend"):
+        expect(page.get_by_text("keystead key allow").or_(page.locator(".denied"))).to_have_count(0)
+        page.get_by_role("button", name=label).click()
+        assert run_shown_command(service, page.get_by_text("keystead key allow")).returncode == 0
+        page.keyboard.press("Escape")
     kms.encrypt(KeyId=default, Plaintext=b"x")
     wait_until(lambda: kms.get_key_last_usage(KeyId=default).get("KeyLastUsage"))
     page.reload()
@@ -398,7 +461,7 @@ def test_the_commands_on_the_pages_of_keys_lead_on(page, service, kms, company_k
     for step, command in enumerate(("To import it", "To rotate it")):
         (tmp_path / "material").write_bytes(os.urandom(32))
         open_view(page, f"#/keys/{imported}?{step}")
-        expect(page.get_by_role("button", name="Rotate now")).to_have_count(0)
+        expect(page.get_by_role("button", name="Rotate now").or_(page.get_by_role("alert"))).to_have_count(0)
         shown = page.get_by_text(command).last.locator("code")
         assert run_shown_command(service, shown, file=tmp_path / "material").returncode == 0
 
@@ -464,33 +527,52 @@ def test_a_tab_that_is_reloaded_without_valid_credentials_says_how_to_renew_them
         expect(page.get_by_role("alert")).to_contain_text("keystead login")
 
 
-def test_the_domain_is_green_only_while_it_is_known_to_be_well(page):
-    """The service's answers are replaced, because each of these states would take minutes to reach."""
+def test_the_domain_shows_only_the_verdicts_of_a_front_end_that_answers(page):
+    """The service's answers are replaced, by those of version 0.12 and of a frozen front end."""
     backup = {"TakenDate": 1, "IsRestorable": True, "HasWayBack": True}
     domain = {"DomainId": "ab", "DomainVersion": 1, "SoftwareVersion": "1", "LastBackup": backup}
     domain |= {name: [] for name in ("Hosts", "Members", "DomainKeys", "Versions", "Warnings")}
-    rotation = {
-        "Number": 1,
-        "Stage": "PLANNED",
-        "BegunDate": 1,
-        "RewrappedKeys": 0,
-        "RemainingKeys": 0,
-        "Obstacles": [],
-    }
-    for number, (change, alert) in enumerate(
-        [
-            ({"Rotation": rotation}, "cannot go on until the change add-domain-key is signed"),
-            ({"LastBackup": backup | {"HasWayBack": False}}, "The last backup cannot be restored"),
-            ({}, "All active members are reachable"),
-        ]
-    ):
-        page.route("**/*.DescribeDomain", lambda route, _, change=change: route.fulfill(json=domain | change))
-        open_view(page, f"#/domain?{number}")
-        expect(page.locator(".notice")).to_contain_text(alert)
-        expect(page.get_by_text("keystead operator gather")).to_be_visible()
-        expect(page.get_by_text("Fetched at")).to_be_visible()
-    held = []  # as if the front end were frozen
+    page.route("**/*.DescribeDomain", lambda route: route.fulfill(json=domain))
+    open_view(page, "#/domain")
+    expect(page.get_by_text("this front end is too old")).to_be_visible()
+    expect(page.locator(".notice")).to_have_count(0)
+    held = []
     page.route("**/*.DescribeDomain", lambda route: held.append(route))  # noqa: PLW0108 - Playwright marks its handlers
     expect(page.locator(".notice")).to_contain_text("front end does not answer", timeout=60_000)
-    held[0].fulfill(json=domain)
-    expect(page.locator(".notice")).to_contain_text("All active members are reachable")
+    held[0].fulfill(json=domain | {"Findings": [], "NotChecked": []})
+    expect(page.locator(".notice")).to_contain_text("Nothing that is checked here needs attention")
+
+
+def test_a_second_tab_that_is_opened_during_an_outage_says_so_and_recovers(page, tabs, console_server):
+    page.context.route("**/caller", fail_if_signed_in)
+    try:
+        second = tabs(f"{console_server.origin}/")
+        expect(second.get_by_role("alert")).to_contain_text("does not answer")
+    finally:
+        page.context.unroute("**/caller", fail_if_signed_in)
+    expect(second.get_by_role("heading", name="Keys")).to_be_visible()
+
+
+def fail_if_signed_in(route):
+    """Answer as the console process does during an outage: it checks the session first."""
+    if route.request.headers["authorization"] == "Bearer null":
+        route.continue_()
+    else:
+        route.fulfill(**NO_ANSWER)
+
+
+@pytest.mark.parametrize("lost_at", ["the browser", "the console"])
+def test_a_change_whose_response_is_lost_may_have_happened(page, kms, lost_at):
+    def lose_response(route):
+        route.fetch(headers=route.request.all_headers())
+        route.abort() if lost_at == "the browser" else route.fulfill(**NO_ANSWER)
+
+    open_view(page, f"#/keys/{create_key(kms)}")
+    page.route("**/RotateKeyOnDemand", lose_response)
+    page.get_by_role("button", name="Rotate now").click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_role("button", name="Rotate now").click()
+    expect(dialog.get_by_role("alert")).to_contain_text("The change may have happened")
+    expect(dialog.get_by_text("no longer running").or_(dialog.get_by_role("button", name="Rotate"))).to_have_count(0)
+    dialog.get_by_role("button", name="Close").click()
+    expect(page.get_by_role("group", name="Versions").locator("tbody tr")).to_have_count(2)

@@ -49,6 +49,7 @@ def test_a_replica_names_its_primary_key_instead_of_offering_a_rotation(tabs, tm
             expect(page.get_by_text("us-east-1 (primary), eu-west-1")).to_be_visible()
             expect(page.get_by_text("Rotate its primary key in us-east-1")).to_be_visible()
             expect(page.get_by_role("button", name="Rotate")).to_have_count(0)
+            page.get_by_role("button", name="Shred").click()
             expect(page.get_by_text("keystead key allow")).to_contain_text("--region eu-west-1")
 
 
@@ -127,9 +128,10 @@ def test_the_domain_shows_its_hosts_and_a_recovery_member_and_notices_a_lost_hos
             hosts = page.get_by_role("group", name="Hosts").locator("tbody tr")
             expect(hosts).to_contain_text(["host-a", "host-b"])
             expect(page.get_by_role("row").filter(has_text="Recovery member")).to_have_count(1)
-            expect(page.get_by_text("No response from")).to_have_count(0)
+            expect(page.get_by_text("cannot be reached")).to_have_count(0)
+            expect(page.get_by_text("backups and services of the other hosts")).to_be_visible()
             second.kill()
-            expect(page.get_by_text("No response from")).to_contain_text("host-b")
+            expect(page.get_by_text("cannot be reached").first).to_contain_text("host-b")
 
 
 @pytest.mark.real_processes

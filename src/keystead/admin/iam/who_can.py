@@ -1,7 +1,6 @@
 """``keystead access who``: everyone who can use a key, and why."""
 
 import msgspec
-from msgspec.structs import replace
 
 from keystead.admin.iam.host_lookup import LookupOptions, open_lookup
 from keystead.admin.iam.principals import read_identity_store
@@ -9,15 +8,14 @@ from keystead.admin.iam.removal import find_way_to_key
 from keystead.client.access.key_facts import build_facts_of_prefix, fetch_key_facts
 from keystead.client.access.principal_names import format_permissions, format_principal, join_actions
 from keystead.client.key_labels import describe_needed_labels
+from keystead.client.key_principals import list_principals, list_related_keys
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.access.lockout import Labels, find_needed_labels
-from keystead.core.access.permissions import KeyAccessFinder, PrincipalAccess
-from keystead.core.access.roles import RoleChains
+from keystead.core.access.permissions import PrincipalAccess
 from keystead.host.advice import format_command
 from keystead.host.system import HostClock
 from keystead.output.coverage import Coverage, Unread
-from keystead.output.progress import show_progress_on_terminal
 from keystead.output.result import Remark, Result
 
 
@@ -41,22 +39,13 @@ def find_key_access(name: str, options: LookupOptions) -> Result:
     lookup = open_lookup(options, stored.identities, name)
     prefix = lookup.build_prefix_arn(name)
     key = fetch_key_facts(lookup, name) if prefix is None else build_facts_of_prefix(prefix)
-    found = _list_principals(key, CallerDirectory(stored, HostClock().now()))
+    found = list_principals(key, CallerDirectory(stored, HostClock().now()), shows_progress=True)
     coverage = build_coverage(key, "name one key for a complete answer" if prefix else "")
-    related = _list_related_keys(key)
+    related = list_related_keys(key)
     report = KeyAccessReport(prefix or key.arn, found, key.unread, related, find_needed_labels(key), coverage)
     has_administrator = key.policy and any("kms:PutKeyPolicy" in access.delegates_with for access in found)
     way_to_key = find_way_to_key(options.data, stored, key.arn) if key.metadata and not has_administrator else []
     return _build_result(name, key, report, way_to_key)
-
-
-def _list_principals(key: KeyFacts, directory: CallerDirectory) -> list[PrincipalAccess]:
-    finder, chains = KeyAccessFinder(key, directory), RoleChains(directory)
-    total = len(finder.identities)
-    identities = show_progress_on_terminal(finder.identities, lambda done: f"evaluated {done} of {total} principals")
-    found = finder.list_access(identities)
-    entries = show_progress_on_terminal(found, lambda done: f"found who can act as {done} of {len(found)} principals")
-    return [replace(entry, assumed_by=chains.list_assumers(entry.role)) if entry.role else entry for entry in entries]
 
 
 def _build_result(name: str, key: KeyFacts, report: KeyAccessReport, way_to_key: list[str]) -> Result:
@@ -81,13 +70,6 @@ def _build_result(name: str, key: KeyFacts, report: KeyAccessReport, way_to_key:
     for access in report.principals:
         lines += [_format_heading(access, key), *(f"  {line}" for line in format_permissions(access, key))]
     return Result(report=report, lines=lines, remarks=remarks, status=report.coverage.status)
-
-
-def _list_related_keys(key: KeyFacts) -> list[str]:
-    if key.metadata is None or (regions := key.metadata.multi_region_configuration) is None:
-        return []
-    members = (regions.primary_key, *(regions.replica_keys or ()))
-    return [member.arn for member in members if member and member.arn and member.arn != key.arn]
 
 
 def build_coverage(key: KeyFacts, advice: str = "") -> Coverage:

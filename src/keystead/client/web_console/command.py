@@ -2,10 +2,12 @@
 
 import signal
 from contextlib import suppress
+from functools import partial
 
 import msgspec
 
 from keystead.client.connection import create_client
+from keystead.client.web_console.identities import connect_to_iam
 from keystead.client.web_console.server import ConsoleServer
 from keystead.client.web_console.sessions import SessionStore
 from keystead.errors import OperatorError
@@ -20,7 +22,7 @@ def serve_console(options: ConnectionOptions, port: int, *, as_json: bool) -> in
     profile = create_client(options, user_agent="keystead-console")
     caller = profile.get_caller_identity()
     try:
-        server = ConsoleServer(port, profile)
+        server = ConsoleServer(port, profile, partial(connect_to_iam, options, profile))
     except OSError as error:
         raise OperatorError(f"cannot listen on port {port}: {error.strerror}", "choose another --port") from None
 

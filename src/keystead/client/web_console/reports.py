@@ -1,18 +1,23 @@
 """What the page gets from the code of the commands, so that both decide alike."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
 from keystead import errors
+from keystead.client.iam_client import IamClient
 from keystead.client.key_callers import CallersQuery, fetch_callers, resolve_query
 from keystead.client.key_changes import CreateKeyOptions, add_named_key, complete_key_options
 from keystead.client.key_labels import describe_risk, fetch_labeled_key, plan_names, plan_tags
 from keystead.client.key_reports import KeyReport
 from keystead.client.kms_client import KmsClient
 from keystead.client.web_console.denials import DeniedEvent, explain_denial
+from keystead.client.web_console.key_access import fetch_access_report
 from keystead.core.access.lockout import find_needed_labels
-from keystead.host.arguments import parse_unique_pairs
+
+
+class _KeyQuery(msgspec.Struct, frozen=True):
+    key: str
 
 
 class _LabelChange(msgspec.Struct, frozen=True, rename="camel"):
@@ -30,14 +35,15 @@ class _NewKey(msgspec.Struct, frozen=True):
     spec: str
     usage: str
     description: str = ""
-    tags: Sequence[str] = ()
-    """Each is ``NAME=VALUE``."""
+    tags: Mapping[str, str] = {}
     policy: str | None = None
 
 
-def build_report(client: KmsClient, name: str, body: bytes) -> object:
+def build_report(client: KmsClient, connect_to_iam: Callable[[], IamClient], name: str, body: bytes) -> object:
     """Return a report, for which only reading operations are called; raises ServiceError and OperatorError."""
     match name:
+        case "access":
+            return fetch_access_report(client, connect_to_iam, _decode(body, _KeyQuery).key)
         case "callers":
             return fetch_callers(client, _decode(body, CallersQuery))
         case "period":
@@ -53,9 +59,8 @@ def build_report(client: KmsClient, name: str, body: bytes) -> object:
 def create_key(client: KmsClient, body: bytes) -> KeyReport:
     """Create a key with a name; raises ServiceError and OperatorError."""
     key = _decode(body, _NewKey)
-    tags = parse_unique_pairs(key.tags, "the tags")
     options = CreateKeyOptions(
-        name=key.name, description=key.description, spec=key.spec, usage=key.usage, tags=tags, policy=key.policy
+        name=key.name, description=key.description, spec=key.spec, usage=key.usage, tags=key.tags, policy=key.policy
     )
     outcome: list[str] = []
     try:

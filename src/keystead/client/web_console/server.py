@@ -3,7 +3,7 @@
 import socket
 import sys
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from keystead.client.iam_client import IamClient
 from keystead.client.kms_client import CallerIdentity, KmsClient
 from keystead.client.login.http_requests import HttpResponse
 from keystead.client.web_console.reports import build_report, create_key
@@ -84,10 +85,11 @@ class ConsoleServer(ThreadingTCPServer):
     request_queue_size = 64
     sessions: SessionStore
 
-    def __init__(self, port: int, service: KmsClient) -> None:
+    def __init__(self, port: int, service: KmsClient, connect_to_iam: Callable[[], IamClient]) -> None:
         """Listen on a port, 0 for any; raises OSError."""
         super().__init__((_LOOPBACK, port), _RequestHandler)
         self.service: Final = service
+        self.connect_to_iam: Final = connect_to_iam
         self.host: Final = f"{_LOOPBACK}:{self.server_address[1]}"
         self.origin: Final = f"http://{self.host}"
         self.files: Final = _load_page_files()
@@ -191,13 +193,16 @@ class _RequestHandler(BaseHTTPRequestHandler):
             )
         self.server.sessions.require_session(secret)
         self.server.strangers.pop(self.request, None)
+        if self.path == "/ping":  # answers even if Keystead does not
+            return HttpResponse(HTTPStatus.OK, b"{}")
         if self.path == "/caller":
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(self._identify_caller()))
         prefix, _, operation = self.path.rpartition("/")
         if self.path == "/named-keys":
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(create_key(self.server.service, body)))
         if prefix == "/reports":
-            return HttpResponse(HTTPStatus.OK, msgspec.json.encode(build_report(self.server.service, operation, body)))
+            report = build_report(self.server.service, self.server.connect_to_iam, operation, body)
+            return HttpResponse(HTTPStatus.OK, msgspec.json.encode(report))
         if prefix != "/operations" or operation not in ALLOWED_OPERATIONS:
             raise ServiceError("Forbidden", "The console does not allow this operation.")
         return self.server.service.call(operation, body)

@@ -29,7 +29,7 @@ class Console:
 
     def __init__(self):
         self.asked, self.links, self.clock = [], [], SettableClock()
-        self.server = ConsoleServer(0, self)
+        self.server = ConsoleServer(0, self, connect_to_iam=None)
         self.server.sessions = sessions.SessionStore(SeededRandomness(0, "console"), self.clock, self.links.append)
 
     def call(self, operation, body):
@@ -140,7 +140,7 @@ def test_every_operation_needs_a_session_and_a_place_on_the_list(console):
             assert console.asked.pop() == (operation, b"{}")
         else:
             assert (status, console.asked) == (403, [])
-    assert console.send("/caller").status == 401
+    assert [console.send(path).status for path in ("/caller", "/ping", "/reports/access")] == [401] * 3
 
 
 def test_a_link_works_once_and_its_second_use_ends_the_session(console):

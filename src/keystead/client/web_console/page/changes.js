@@ -1,8 +1,9 @@
 // The changes that the console can make to a key: each one's operation, explanation, form fields and parameters.
 
-import { code, field, h, input, setContent } from "./elements.js";
+import { code, command, field, h, input, setContent } from "./elements.js";
 import { ALIAS_HINT, ALIAS_INPUT_ATTRIBUTES, formatAlias } from "./new-key.js";
 import { ServiceError } from "./service.js";
+import { tagFields } from "./tag-fields.js";
 
 const CONFIRMATION_SUFFIX_LENGTH = 6; // key IDs start with a timestamp, so only their end tells keys apart
 const SUSPENDABLE_STATES = ["Enabled", "Disabled"];
@@ -144,15 +145,9 @@ export const ADD_TAG = {
     explanation: [
         "An existing tag with the same name is replaced. Policies with conditions on tags may grant more or less access to the key.",
     ],
-    fields: () =>
-        h(
-            "div",
-            { class: "pair" },
-            field("Name", input("name", { maxlength: 128, required: true })),
-            field("Value", input("value", { maxlength: 256 })),
-        ),
-    parameters: ({ name, value }) => ({ Tags: [{ TagKey: name, TagValue: value }] }),
-    labels: ({ name, value }) => ({ tags: { [name]: value } }),
+    fields: () => h("div", { class: "pair" }, tagFields({ isRequired: true })),
+    parameters: ({ tags }) => ({ Tags: Object.entries(tags).map(([TagKey, TagValue]) => ({ TagKey, TagValue })) }),
+    labels: ({ tags }) => ({ tags }),
     successMessage: "The tag is added.",
 };
 
@@ -225,7 +220,7 @@ function publicKeyField() {
     const digest = h("p", { class: "hint", role: "status" });
     const change = async ({ target }) =>
         setContent(digest, await describeFingerprint(target.files[0]).catch((error) => error.message));
-    const hint = ["RSA with 3,072 or 4,096 bits, in PEM or DER: ", code("openssl pkey -in owner.pem -pubout")];
+    const hint = ["RSA with 3,072 or 4,096 bits, in PEM or DER: ", command("openssl pkey -in owner.pem -pubout")];
     return [field("Your public key", input("file", { type: "file", required: true, change }), hint), digest];
 }
 

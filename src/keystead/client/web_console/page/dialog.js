@@ -1,8 +1,8 @@
 // Modal dialogs. The browser traps the focus inside them, closes them on Escape, and restores the focus afterwards.
 
-import { button, createId, failureNotice, h, mutedParagraph, setContent } from "./elements.js";
+import { button, createId, failureNotice, h, mutedParagraph, notice, reloadView, setContent } from "./elements.js";
 
-/** Show content in a dialog with a Close button. */
+/** Show content in a dialog with a Close button, and return the dialog. */
 export function showDialog(title, content) {
     const dialog = openDialog(
         title,
@@ -14,10 +14,11 @@ export function showDialog(title, content) {
         ),
     );
     dialog.classList.add("wide");
+    return dialog;
 }
 
 /**
- * Explain a change, and make it if the user confirms. `submit` receives the form's values, and returns a callback to
+ * Explain a change, and make it if the user confirms. `submit` receives the form's values and its FormData, and returns a callback to
  * run after the dialog has closed. If it throws, the dialog stays open and shows the error. If the explanation is
  * still loading, the user cannot confirm until the promise `ready` has settled.
  */
@@ -56,15 +57,26 @@ export function showConfirmDialog({ title, explanation, fields, label, isDangero
         setUnderWay(true);
         setContent(problem, mutedParagraph("The change is under way, and can no longer be cancelled."));
         try {
-            const afterClose = await submit(Object.fromEntries(new FormData(form)));
+            const formData = new FormData(form);
+            const afterClose = await submit(Object.fromEntries(formData), formData);
             dialog.close();
             afterClose();
         } catch (error) {
-            if (dialog.open) setContent(problem, failureNotice(error));
+            if (error.mayHaveChanged) showOpenOutcome(error);
+            else if (dialog.open) setContent(problem, failureNotice(error));
             else showDialog(title, failureNotice(error)); // leaving the view did not cancel the request
         } finally {
             setUnderWay(false);
         }
+    }
+
+    /** The form goes, because a second rotation or key must not be one click away. */
+    function showOpenOutcome(error) {
+        dialog.close();
+        const advice = "Close this to see the present state, and check it before you try again.";
+        const warning = notice("warning", "The change may have happened", advice);
+        const content = h("div", { class: "explanation outcome", role: "alert" }, warning, failureNotice(error));
+        showDialog(title, content).addEventListener("close", reloadView);
     }
 
     /** Closing the dialog would not stop a request that has been sent. */

@@ -1,4 +1,4 @@
-// The read-only view of the domain's state. Pending changes are shown by name only, never by content.
+// The read-only view of the domain's state. The front end judges it. Pending changes are shown by name only.
 
 import {
     absoluteTime,
@@ -6,6 +6,8 @@ import {
     card,
     checkbox,
     code,
+    command,
+    commandBlock,
     definitionList,
     errorNotice,
     fetchTime,
@@ -14,10 +16,17 @@ import {
     mutedParagraph,
     notice,
     relativeTime,
-    scrollRegion,
     setContent,
 } from "./elements.js";
-import { capitalize, formatCount, formatDuration, formatEnumName, formatNumber, formatRelativeTime } from "./format.js";
+import {
+    capitalize,
+    formatCount,
+    formatDuration,
+    formatEnumName,
+    formatNumber,
+    formatRelativeTime,
+    formatSentence,
+} from "./format.js";
 import { call, ServiceError, sleep } from "./service.js";
 import { table } from "./table.js";
 
@@ -51,15 +60,11 @@ const COMPLETED_STEPS_BY_STAGE = new Map([
     ["RETIRED", 3],
     ["DROPPED", 4],
 ]);
-const NEXT_REQUEST_BY_STAGE = new Map([
-    ["PLANNED", "add-domain-key"],
-    ["RESEALED", "retire-domain-key"],
-    ["RETIRED", "drop-domain-key"],
+const TONES_BY_SEVERITY = new Map([
+    ["PROBLEM", "bad"],
+    ["NOTE", "plain"],
 ]);
-const INSTALLATION_STAGE_PHRASES = new Map([
-    ["ACCEPTED", "is waiting for a promise from"],
-    ["SPREADING", "is waiting to be installed by"],
-]);
+const NOTHING_CHECKED = [{ Message: "everything, because this front end is too old to give its findings" }];
 
 export function renderDomainView({ signal, caller }) {
     const content = h("div", { class: "stack", "aria-busy": "true" }, mutedParagraph("Loading…"));
@@ -100,21 +105,16 @@ function renderError(error) {
         Version: "2012-10-17",
         Statement: { Effect: "Allow", Action: ["*", "keystead:DescribeDomain"], Resource: "*" },
     });
-    const commands = h(
-        "pre",
-        {},
-        `echo '${policy}' > account.json\nkeystead principal update root --add-policy account.json`,
-    );
+    const commands = `echo '${policy}' > account.json\nkeystead principal update root --add-policy account.json`;
     return card("Operators decide who sees the domain", [
         mutedParagraph(
             "The domain is shared by all accounts, so by default not even a root user can see it. An operator can grant access to the first account with these commands, or to another account by using its root user’s ARN. If the account already has a policy, omit the action *, which would broaden it.",
         ),
-        scrollRegion("Commands", commands),
+        commandBlock(commands),
     ]);
 }
 
 function renderDomain(domain) {
-    const alerts = [...renderAlerts(domain)];
     const versionRow = (entry) => [
         entry.DomainVersion,
         code(entry.Change),
@@ -135,18 +135,8 @@ function renderDomain(domain) {
                 h("div", { class: "card" }, h("dt", {}, name), h("dd", {}, h("b", {}, value), h("small", {}, remark))),
             ),
         ),
-        alerts.length
-            ? alerts
-            : notice("good", "All active members are reachable", "No domain change is being installed."),
-        h(
-            "p",
-            { class: "muted" },
-            "This page cannot know of requests that are still being signed, because only operators have those files. ",
-            code("keystead operator gather"),
-            " says which signatures a request lacks, and ",
-            code("keystead status"),
-            " checks the rest of the host.",
-        ),
+        renderFindings(domain),
+        renderUnchecked(domain),
         domain.Rotation &&
             card(
                 `Rotation ${domain.Rotation.Number}`,
@@ -185,13 +175,13 @@ function renderDomain(domain) {
             "p",
             { class: "muted" },
             `Reported by a front end running Keystead ${domain.SoftwareVersion}. Before you sign a change, rely only on what `,
-            code("keystead operator sign"),
+            command("keystead operator sign"),
             " shows.",
         ),
     ];
 }
 
-function listSummaryFigures({ DomainId, DomainVersion, Hosts, Members, LastBackup }) {
+function listSummaryFigures({ DomainId, DomainVersion, Hosts, Members, LastBackup, Findings = [] }) {
     const active = Members.filter((entry) => entry.Role === "ACTIVE");
     const serving = Hosts.filter((entry) => entry.Status === "SERVING");
     return [
@@ -205,90 +195,47 @@ function listSummaryFigures({ DomainId, DomainVersion, Hosts, Members, LastBacku
             ? ["Hosts", `${serving.length} of ${Hosts.length}`, "are known to be serving"]
             : ["Hosts", 1, "no other host has joined"],
         LastBackup
-            ? ["Last backup", capitalize(formatRelativeTime(LastBackup.TakenDate)), describeRestorability(LastBackup)]
-            : ["Last backup", "None", code("keystead backup setup")],
+            ? [
+                  "Last backup",
+                  capitalize(formatRelativeTime(LastBackup.TakenDate)),
+                  describeBackup(LastBackup, Findings),
+              ]
+            : ["Last backup", "None", command("keystead backup setup")],
     ];
 }
 
-function describeRestorability({ IsRestorable, HasWayBack, TestResult, TestedDate }) {
-    if (IsRestorable === false || HasWayBack === false) return "cannot be restored";
-    if (IsRestorable === undefined) return "its domain keys are unknown";
-    return TestResult
+/** A test says what a backup was when it was taken. Only the host can tell whether it still exists. */
+function describeBackup({ TestResult, TestedDate }, findings) {
+    if (findings.some((finding) => finding.Code.includes("backup"))) return "needs attention, see below";
+    const test = TestResult
         ? `last ${TestResult.toLowerCase()} ${formatRelativeTime(TestedDate)}`
         : "unencrypted, and never proved";
+    return `${test}; its files are not checked here`;
 }
 
-function* renderAlerts({ Versions, Members, Hosts, Rotation, LastBackup, Warnings }) {
-    for (const entry of Versions.filter((version) => version.Stage !== "INSTALLED")) {
-        const awaited =
-            entry.AwaitedMembers.length > 0 &&
-            `It ${INSTALLATION_STAGE_PHRASES.get(entry.Stage)} ${entry.AwaitedMembers.join(", ")}.`;
-        const title = `Version ${entry.DomainVersion} is being ${entry.Stage === "ABANDONING" ? "abandoned" : "installed"}`;
-        yield notice(
-            "warning",
-            title,
-            "The change ",
-            code(entry.Change),
-            ` was accepted ${formatRelativeTime(entry.AcceptedDate)}. `,
-            awaited,
+function renderFindings({ Findings }) {
+    if (!Findings) return undefined;
+    const renderFinding = ({ Code, Severity, Message, NextStep, Command }) =>
+        notice(
+            TONES_BY_SEVERITY.get(Severity) ?? "warning",
+            formatSentence(Message),
+            capitalize(NextStep),
+            Command ? [": ", command(Command)] : ".",
+            h("small", {}, code(Code)),
         );
-    }
-    const unreachable = Members.filter((entry) => entry.Role === "ACTIVE" && !entry.IsReachable).map(
-        (entry) => entry.Name,
+    if (Findings.length) return Findings.map(renderFinding);
+    return notice("plain", "Nothing that is checked here needs attention", "Only the host can check the rest.");
+}
+
+function renderUnchecked({ NotChecked = NOTHING_CHECKED }) {
+    const entries = NotChecked.map(({ Message }) => h("li", {}, capitalize(Message)));
+    const advice = h(
+        "span",
+        {},
+        ["On each host, run ", command("keystead status --check"), ". "],
+        [command("keystead operator gather"), " says which signatures a request lacks."],
     );
-    if (unreachable.length)
-        yield notice(
-            "bad",
-            `No response from ${unreachable.join(", ")}`,
-            "Other modules serve the requests. Most domain changes wait until every member is reachable.",
-        );
-    const down = Hosts.filter((entry) => ["NOT_SERVING", "UNREACHABLE"].includes(entry.Status)).map(
-        (entry) => entry.Name,
-    );
-    if (down.length)
-        yield notice(
-            "bad",
-            `Not serving: ${down.join(", ")}`,
-            "Run ",
-            code("keystead status"),
-            " on the affected host to see why.",
-        );
-    yield* renderRotationAlerts(Rotation);
-    yield* renderBackupAlerts(LastBackup);
-    for (const warning of Warnings) yield notice("warning", "Keys are at risk", `${capitalize(warning)}.`);
-}
-
-function* renderRotationAlerts(rotation) {
-    const request = NEXT_REQUEST_BY_STAGE.get(rotation?.Stage);
-    const status = code("keystead rotation status");
-    if (rotation?.IsPaused)
-        yield notice("warning", `Rotation ${rotation.Number} is paused`, "See ", status, " on the host.");
-    else if (request)
-        yield notice(
-            "warning",
-            `Rotation ${rotation.Number} is not finished`,
-            ["It cannot go on until the change ", code(request), " is signed. "],
-            [status, " on the host shows whether operators have to sign it now."],
-        );
-}
-
-function* renderBackupAlerts(backup) {
-    const advice = ["For the next step, run on the host: ", code("keystead status")];
-    if (!backup) yield notice("warning", "There is no backup", advice);
-    else if (backup.IsRestorable === false)
-        yield notice(
-            "bad",
-            "The last backup cannot be restored",
-            "A domain key that it needs has been dropped. ",
-            advice,
-        );
-    else if (backup.HasWayBack === false)
-        yield notice(
-            "bad",
-            "The last backup cannot be restored by itself",
-            "It lacks the root secrets, and no recovery member or HSM can open it. ",
-            advice,
-        );
+    return card("Not checked here", [h("ul", { class: "points" }, entries), h("div", { class: "card-foot" }, advice)]);
 }
 
 function renderMemberRow(member) {

@@ -5,6 +5,27 @@ import { formatEnumName, formatRelativeTime, formatTime, KEY_STATE_TONES } from 
 // Invisible and bidirectional control characters could make one name look like another. Many scripts need joiners.
 const INVISIBLE_CHARACTERS = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\u2028\u2029]/gu;
 const ANNOUNCEMENT_DURATION_MS = 6_000;
+const ERROR_TITLES = new Map([
+    ["AccessDeniedException", "You are not allowed to do this"],
+    ["AlreadyExistsException", "This name is taken"],
+    ["ConsoleStopped", "keystead console is no longer running"],
+    ["DisabledException", "The key is disabled"],
+    ["InvalidAliasNameException", "This alias is not valid"],
+    ["InvalidArnException", "This ARN is not valid"],
+    ["InvalidTag", "A tag is not valid"],
+    ["InvalidTimeRangeException", "This period is not valid"],
+    ["KMSInvalidStateException", "The key’s state does not allow this"],
+    ["LimitExceededException", "A quota is used up"],
+    ["NoPublicKey", "This is not a public key"],
+    ["NotFoundException", "This was not found"],
+    ["PossibleLockout", "This needs a second confirmation"],
+    ["Refused", "The request was refused"],
+    ["ResponseLost", "The response was lost"],
+    ["TagException", "A tag is not valid"],
+    ["ThrottlingException", "Keystead gets too many requests"],
+    ["UnsupportedOperationException", "Keystead cannot do this here"],
+    ["ValidationException", "A value is not valid"],
+]);
 let lastId = 0;
 let announcementTimer;
 
@@ -85,13 +106,17 @@ export function errorNotice(error) {
 
 /** Return what has failed, and the next step if the error's own message has none. */
 export function failureNotice(error, ...actions) {
-    const [title, ...advice] = explainError(error.code) ?? [formatErrorTitle(error)];
+    const [title, ...advice] = explainError(error.code) ?? [ERROR_TITLES.get(error.code) ?? "The request has failed"];
     return notice("bad", title, error.message, advice.length > 0 && [" ", advice], actions);
 }
 
 function explainError(errorCode) {
-    const status = [code("keystead status"), " on the host names the cause."];
-    const newCredentials = ["Renew them, for example with ", code("keystead login"), ", and start the console again."];
+    const status = [command("keystead status"), " on the host names the cause."];
+    const newCredentials = [
+        "Renew them, for example with ",
+        command("keystead login"),
+        ", and start the console again.",
+    ];
     switch (errorCode) {
         case "NoAnswer":
             return ["Keystead’s front end does not answer", status];
@@ -111,10 +136,6 @@ function explainError(errorCode) {
 
 export function reloadView() {
     dispatchEvent(new HashChangeEvent("hashchange"));
-}
-
-export function formatErrorTitle(error) {
-    return formatEnumName(String(error.code ?? "UnexpectedResponse").replace(/^KMS|Exception\b/g, ""));
 }
 
 export function notice(tone, title, ...content) {
@@ -152,14 +173,27 @@ export function button(text, click, attributes = {}) {
 }
 
 export function copyableCode(text, label) {
-    const copy = () =>
-        navigator.clipboard.writeText(escapeInvisible(text)).then(() => announce(`Copied the ${label}.`));
-    return h(
-        "span",
-        { class: "copyable" },
-        code(text),
-        button("Copy", copy, { class: "small", "aria-label": `Copy the ${label}` }),
-    );
+    return h("span", { class: "copyable" }, code(text), copyButton(text, label));
+}
+
+/** Return a command line within a sentence. */
+export function command(text) {
+    return h("span", { class: "command" }, code(text), " ", copyButton(text, "command"));
+}
+
+/** Return command lines as a block. */
+export function commandBlock(text) {
+    return h("div", { class: "copyable command-block" }, h("pre", {}, text), copyButton(text, "command"));
+}
+
+function copyButton(text, label) {
+    const copy = async ({ target }) => {
+        await navigator.clipboard.writeText(escapeInvisible(text));
+        announce(`Copied the ${label}.`);
+        setContent(target, "Copied"); // an open dialog hides the announcement
+        setTimeout(() => setContent(target, "Copy"), ANNOUNCEMENT_DURATION_MS);
+    };
+    return button("Copy", copy, { class: "small", "aria-label": `Copy the ${label}` });
 }
 
 export function link(path, parameters, ...content) {

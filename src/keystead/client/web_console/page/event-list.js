@@ -6,8 +6,8 @@ import {
     badge,
     breakableName,
     button,
+    commandBlock,
     errorNotice,
-    formatErrorTitle,
     h,
     jsonBlock,
     link,
@@ -15,15 +15,14 @@ import {
     notice,
     setContent,
 } from "./elements.js";
-import { EventSearch } from "./event-search.js";
-import { formatCount, formatTime } from "./format.js";
+import { EventSearch, PAGE_INTERVAL_MS } from "./event-search.js";
+import { formatCount, formatErrorCode, formatTime } from "./format.js";
 import { keyLink } from "./key-names.js";
 import { fetchReport, sleep } from "./service.js";
-import { sortedTable, sortItems } from "./table.js";
+import { SortedTable, sortItems } from "./table.js";
 
 const ROWS_PER_LOAD = 25;
 const MAX_PAGES_PER_LOAD = 10; // each page has up to 50 events; the user can request more
-const PAGE_INTERVAL_MS = 500; // matches the account's request quota
 
 /** Return the events that match a filter, newest first. `times` has the StartTime and EndTime of the lookups. */
 export function renderEventList(filter, times, signal) {
@@ -31,6 +30,7 @@ export function renderEventList(filter, times, signal) {
     const [status, next] = [h("span", { role: "status" }), h("span", {})];
     const container = h("div", {}, results, problem, h("div", { class: "card-foot" }, status, next));
     const [columns, search] = [listColumns(filter.typed), new EventSearch(filter, times)];
+    const list = new SortedTable("Events", columns, draw);
     let [rows, order] = [0, { column: "Time", isDescending: true }];
 
     async function loadMore() {
@@ -66,8 +66,8 @@ export function renderEventList(filter, times, signal) {
         const emptyText = searched
             ? `None${searched}. Older events have not been searched yet.`
             : "No matching events.";
-        const list = sortedTable("Events", columns, sortItems(columns, shown, order), order, draw);
-        setContent(results, shown.length ? list : mutedParagraph(emptyText));
+        list.show(sortItems(columns, shown, order), order);
+        if (!list.element.isConnected) setContent(results, shown.length ? list.element : mutedParagraph(emptyText));
         setContent(status, `${isComplete ? "" : "The newest "}${formatCount(shown.length, "event")}${searched}`);
     }
 
@@ -110,8 +110,8 @@ function listColumns(filter) {
 function renderResult({ error }) {
     const [prefix, code] = error?.split(":") ?? [];
     if (prefix === "MaybeStored") return badge("warning", "Not confirmed: may be stored");
-    if (prefix === "NotStored") return badge("bad", `Not stored: ${formatErrorTitle({ code })}`);
-    return error ? badge("bad", formatErrorTitle({ code: error })) : badge("good", "Succeeded");
+    if (prefix === "NotStored") return badge("bad", `Not stored: ${formatErrorCode(code)}`);
+    return error ? badge("bad", formatErrorCode(error)) : badge("good", "Succeeded");
 }
 
 function renderDetailsButton(event) {
@@ -124,12 +124,6 @@ function renderDetailsButton(event) {
 
 function renderDenialAdvice({ error, rawEvent }) {
     if (!error?.includes("AccessDenied")) return undefined; // a batch lists the errors of all its items
-    const render = ({ commands, remark }) =>
-        notice(
-            "warning",
-            "Access was denied",
-            remark,
-            commands.map((command) => h("pre", {}, command)),
-        );
+    const render = ({ commands, remark }) => notice("warning", "Access was denied", remark, commands.map(commandBlock));
     return asyncContent(fetchReport("denial", JSON.parse(rawEvent)).then(render));
 }

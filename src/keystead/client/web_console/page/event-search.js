@@ -1,8 +1,9 @@
 // One search for events, whose pages are loaded as they are needed.
 
-import { getResourceId } from "./format.js";
+import { formatPrincipalArn, getResourceId } from "./format.js";
 import { call } from "./service.js";
 
+export const PAGE_INTERVAL_MS = 500; // matches the account's request quota
 const READING_OPERATION_PATTERN = /^(\w+\.)?(Check|Count|Describe|Get(?!KmipObject)|List|Lookup|Search)/;
 
 /**
@@ -10,6 +11,9 @@ const READING_OPERATION_PATTERN = /^(\w+\.)?(Check|Count|Describe|Get(?!KmipObje
  * So a search merges one lookup for each attribute, and applies the other filters itself.
  */
 export class EventSearch {
+    /** Events before this time may be missing. */
+    completeSince = 0;
+    modulesAway = new Set();
     #filter;
     #lookups;
     #events = new Map();
@@ -25,6 +29,10 @@ export class EventSearch {
 
     get isComplete() {
         return !this.#lookups.length;
+    }
+
+    get count() {
+        return this.#events.size;
     }
 
     /** The time back to which every lookup has got. */
@@ -45,6 +53,8 @@ export class EventSearch {
         // A request that was repeated at a second module has an event with the same ID in both audit trails.
         for (const event of page.Events.map(parseEvent))
             if (matchesFilter(event, this.#filter)) this.#events.set(`${event.id} ${event.error}`, event);
+        this.completeSince = Math.max(this.completeSince, page.CompleteSince ?? 0);
+        for (const { ModuleId } of page.ModulesAway) this.modulesAway.add(ModuleId);
         lookup.request.NextToken = page.NextToken;
         lookup.searchedSince = page.Events.at(-1)?.EventTime ?? lookup.searchedSince;
         if (!page.NextToken) this.#lookups = this.#lookups.filter((other) => other !== lookup);
@@ -80,8 +90,9 @@ function parseEvent({ AccessKeyId, EventId, EventName, EventTime, ReadOnly, Reso
     const role = identity.sessionContext?.sessionIssuer?.userName;
     // Also show the token's subject: it is verified, whereas callers choose their own session names.
     const [subject] = Object.values(identity.sessionContext?.webIdFederationData?.attributes ?? {});
-    const displayName = [role, Username].filter(Boolean).join("/") + (subject ? ` (${subject})` : "");
     const exactName = role ? `assumed-role/${role}/${Username}` : `user/${Username}`;
+    const exactCaller = identity.type === "Root" ? Username : Username && exactName;
+    const caller = exactCaller ? exactCaller + (subject ? ` (${subject})` : "") : `account ${identity.accountId}`;
     return {
         id: EventId,
         name: EventName,
@@ -90,9 +101,11 @@ function parseEvent({ AccessKeyId, EventId, EventName, EventTime, ReadOnly, Reso
         keys: Resources.map((resource) => resource.ResourceName),
         accessKey: AccessKeyId,
         subject: describeChange(requestParameters ?? {}, recipientAccountId),
-        exactCaller: identity.type === "Root" ? Username : Username && exactName,
+        exactCaller,
         callerNames: Username ? [Username, exactName, ...(role ? [role, `role/${role}`] : [])] : [],
-        caller: Username ? displayName : `account ${identity.accountId}`,
+        caller,
+        principal: role ? `role/${role}` : caller,
+        session: role && caller,
         error: errorCode,
         rawEvent: CloudTrailEvent,
     };
@@ -101,5 +114,5 @@ function parseEvent({ AccessKeyId, EventId, EventName, EventTime, ReadOnly, Reso
 /** Name the alias or the grantee. A grantee of another account keeps its ARN, as that account chooses its names. */
 function describeChange({ aliasName, granteePrincipal: grantee }, account) {
     if (!grantee) return aliasName;
-    return `to ${(grantee.split(":")[4] === account && getResourceId(grantee)) || grantee}`;
+    return `to ${(grantee.split(":")[4] === account && formatPrincipalArn(grantee)) || grantee}`;
 }

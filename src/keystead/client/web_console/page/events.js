@@ -8,7 +8,7 @@ import {
     button,
     card,
     code,
-    createId,
+    command,
     errorNotice,
     fetchTime,
     field,
@@ -18,22 +18,23 @@ import {
     link,
     mutedParagraph,
     notice,
-    options,
     select,
     setContent,
 } from "./elements.js";
+import { downloadButton } from "./event-download.js";
 import { renderEventList } from "./event-list.js";
 import { expandKeyName, formatCount, formatNumber, formatTime, isAlias, parseCaller } from "./format.js";
 import { clearAliasCache, keyLink } from "./key-names.js";
+import { PeriodFields, resolveTime } from "./period.js";
 import { call, fetchReport } from "./service.js";
 import { table } from "./table.js";
 
 const RANKING_SIZE = 5;
+const MAX_EXACT_NAME_COUNT = 1_000; // the service counts no more names for each module
 const OTHER_ACCOUNT_PREFIX = "account:";
 const CALLER_ACCOUNT_PATTERN = /^(?:arn:[^:]*:[^:]*::|account[: ])(\d{12})\b/;
 const ACCESS_KEY_PATTERN = /^A[KS]IA[A-Z0-9]{16}$/;
 const DEFAULT_SINCE = "24h";
-const SUGGESTED_TIMES = ["1h", "24h", "today", "yesterday", "7d", "30d", "3650d"];
 const MAX_CHARTED_HOURS = 8 * 24;
 const OPERATION_NAMES = [
     ...["Decrypt", "Encrypt", "ReEncrypt", "ReKey", "GenerateDataKey", "GenerateDataKeyWithoutPlaintext"],
@@ -41,6 +42,7 @@ const OPERATION_NAMES = [
     ...["DeriveSharedSecret", "Encapsulate", "Decapsulate", "GetKmipObject"],
 ];
 const REPEATS_REMARK = "These are sums over several hosts: a request that was repeated on another host counts twice.";
+const NAMESAKES_REMARK = "Until the upgrade is finished, a user and a role of the same name count together.";
 const FILTER_NAMES = ["key", "caller", "accessKey", "kind", "operation", "since", "until"];
 const REQUEST_KINDS = new Map([
     ["", "Uses and changes"],
@@ -57,32 +59,31 @@ const COUNT_FILTERS_BY_KIND = new Map([
 export function renderEventsView({ query, signal, caller }) {
     const filter = { ...Object.fromEntries(FILTER_NAMES.map((name) => [name, ""])), ...Object.fromEntries(query) };
     const results = h("div", {});
-    const suggestions = h("datalist", { id: createId() }, options(SUGGESTED_TIMES.map((time) => [time, time])));
-    const timeInput = (name, placeholder) => input(name, { value: filter[name], placeholder, list: suggestions.id });
-    const [since, until] = [timeInput("since", DEFAULT_SINCE), timeInput("until", "now")];
+    const period = new PeriodFields(filter);
     const operations = [...new Set(["", ...OPERATION_NAMES, filter.operation])].map((name) => [name, name || "Any"]);
     let lookupController = new AbortController();
 
-    function lookUp(newFilter) {
+    function lookUp(newFilter, isNew = false) {
         lookupController.abort();
         lookupController = new AbortController();
         clearAliasCache();
-        since.placeholder = newFilter.accessKey ? "any time" : DEFAULT_SINCE;
+        period.showDefault(getDefaultSince(newFilter));
         // The value may be the secret, which must reach neither the browser's history nor the service.
         if (newFilter.accessKey && !ACCESS_KEY_PATTERN.test(newFilter.accessKey)) {
             const advice = "Enter the 20 capital letters and digits that begin with AKIA or ASIA.";
             setContent(results, notice("warning", "This is not the ID of an access key", advice));
             return;
         }
-        history.replaceState(null, "", buildViewUrl(["events"], newFilter));
+        const url = buildViewUrl(["events"], newFilter);
+        if (isNew && url !== location.hash) history.pushState(null, "", url); // so Back returns to the previous lookup
         const lookupSignal = AbortSignal.any([signal, lookupController.signal]);
-        setContent(results, asyncContent(loadResults(newFilter, caller.Account, lookupSignal)));
+        setContent(results, asyncContent(loadResults(newFilter, caller, lookupSignal)));
     }
 
     function submit(event) {
         event.preventDefault();
         const entries = [...new FormData(event.target)].map(([name, value]) => [name, value.trim()]);
-        lookUp(Object.fromEntries(entries));
+        lookUp({ ...Object.fromEntries(entries), ...period.read() }, true);
     }
 
     const filters = [
@@ -91,11 +92,7 @@ export function renderEventsView({ query, signal, caller }) {
         field("Access key", input("accessKey", { value: filter.accessKey, placeholder: "AKIA… or ASIA…" })),
         field("Requests", select("kind", REQUEST_KINDS, filter.kind)),
         field("Operation", select("operation", operations, filter.operation)),
-        field("Since", since),
-        field("Until", until),
-        h("button", { class: "primary" }, "Look up"),
-        h("p", { class: "hint" }, "Times are in UTC, such as 2027-01-02 or 2027-01-02T14:30, or ages, such as 90min."),
-        suggestions,
+        period.render(),
     ];
     const change = ({ target }) => target.matches("select") && target.form.requestSubmit();
     lookUp(filter);
@@ -104,6 +101,11 @@ export function renderEventsView({ query, signal, caller }) {
         h("form", { class: "card filters", role: "search", submit, change }, filters),
         results,
     ];
+}
+
+/** Nobody knows when a credential leaked, so the default for an access key is any time. */
+function getDefaultSince({ accessKey }) {
+    return accessKey ? "1970-01-01T00:00Z" : DEFAULT_SINCE;
 }
 
 /** Return the ID or ARN for the key filter, and whether such a key exists. A deleted key's events are found by ID. */
@@ -120,7 +122,7 @@ async function resolveKey(key, signal) {
     }
 }
 
-async function loadResults(typed, ownAccount, signal) {
+async function loadResults(typed, { Account: ownAccount, Region: region }, signal) {
     const unknown = Object.keys(typed).find((name) => !FILTER_NAMES.includes(name));
     if (unknown || !REQUEST_KINDS.has(typed.kind)) {
         const name = unknown ?? "kind";
@@ -131,11 +133,10 @@ async function loadResults(typed, ownAccount, signal) {
     const { keyId, isUnknown } = typed.key ? await resolveKey(typed.key, signal) : { keyId: "" };
     if (isUnknown && !keyId)
         return notice("warning", `No key has the name ${typed.key}`, "For a deleted or shredded key, enter its ID.");
-    // Nobody knows when a credential leaked, so the default for an access key is any time.
     const query = {
         key: keyId,
-        since: typed.since || (typed.accessKey ? "1970-01-01" : DEFAULT_SINCE),
-        until: typed.until || undefined,
+        since: resolveTime(typed.since || getDefaultSince(typed)),
+        until: resolveTime(typed.until) || undefined,
         operations: typed.operation ? [typed.operation] : [],
     };
     const { start, end, operations } = await fetchReport("period", query, signal);
@@ -147,14 +148,31 @@ async function loadResults(typed, ownAccount, signal) {
     const isCharted =
         !accessKey && !operations.length && hours <= MAX_CHARTED_HOURS && (!end || Number.isInteger(hours));
     const period = `From ${start ? formatTime(start) : "the first event"} until ${end ? formatTime(end) : "now"}`;
+    const download = downloadButton(filter, times, describeFilter(filter, ownAccount, region));
     return h(
         "div",
         { class: "stack" },
-        h("p", { class: "row" }, h("span", {}, `${period}, in this computer’s time zone.`), fetchTime()),
+        h("p", { class: "row" }, h("span", {}, `${period}, in this computer’s time zone.`), fetchTime(), download),
         isUnknown &&
-            notice("warning", `There is no key ${typed.key}`, "If it was deleted, its events are still listed."),
+            notice(
+                "plain",
+                `There is no key ${typed.key}`,
+                "If it was shredded or deleted, its events are still listed.",
+            ),
         await (isCharted ? loadChart(filter, times, signal) : loadList(filter, times, query, signal)),
     );
+}
+
+/** Return the filter as pairs of a name and a value. */
+function describeFilter({ keyId, caller, accessKey, kind, operations }, account, region) {
+    return [
+        ["Events of", `Account ${account} in ${region}`],
+        ["Key", keyId || "Any"],
+        ["Caller", caller || "Any"],
+        ["Access key", accessKey || "Any"],
+        ["Requests", REQUEST_KINDS.get(kind)],
+        ["Operations", operations.join(" ") || "Any"],
+    ];
 }
 
 async function loadChart(filter, times, signal) {
@@ -212,11 +230,16 @@ async function loadCallers(query, signal) {
     const report = await fetchReport("callers", query, signal);
     const { callers, gaps, other_uses: otherUses, may_include_repeats: mayIncludeRepeats } = report;
     const others = Object.keys(otherUses).join(", ");
-    const rows = callers.map(({ name, succeeded, failed }) => [name, formatNumber(succeeded), formatNumber(failed)]);
+    const rows = callers.map(({ kind, name, succeeded, failed }) => [
+        ["user", "role"].includes(kind) ? `${kind}/${name}` : name,
+        formatNumber(succeeded),
+        formatNumber(failed),
+    ]);
     return [
         gaps.length > 0 && notice("warning", "Callers may be missing", gaps.join("; ")),
         rows.length ? table("Callers", ["Caller", "Succeeded", "Failed"], rows) : mutedParagraph("None were found."),
         mayIncludeRepeats && mutedParagraph(REPEATS_REMARK),
+        callers.some(({ kind }) => !kind) && mutedParagraph(NAMESAKES_REMARK),
         others !== "" && mutedParagraph(`The key was also used with ${others}.`),
     ];
 }
@@ -228,7 +251,7 @@ function renderAccessKeyRemark(accessKey, { CompleteSince }) {
         {},
         `Events can be found by access key since ${since}. `,
         "Operators also see its sessions, its IAM requests and attempts after its deactivation: ",
-        code(`keystead audit show --access-key ${accessKey}`),
+        command(`keystead audit show --access-key ${accessKey}`),
     );
 }
 
@@ -263,13 +286,14 @@ function renderCounts(counts, typed, showEvents) {
     return [
         renderGapWarnings(counts, hours[0].startTime),
         counts.MayIncludeRepeats && mutedParagraph(REPEATS_REMARK),
+        !counts.Principals && mutedParagraph(NAMESAKES_REMARK),
         card("By hour", chart, renderLegend(hours)),
         h(
             "div",
             { class: "thirds" },
-            renderRanking("Top callers", counts.Callers, renderCaller),
-            renderRanking("Top keys", counts.Keys, keyLink, keysRemark),
-            renderRanking("Top operations", counts.Operations, breakableName),
+            renderRanking("caller", counts.Principals ?? counts.Callers, counts.CallerCount, renderCaller),
+            renderRanking("key", counts.Keys, counts.KeyCount, keyLink, keysRemark),
+            renderRanking("operation", counts.Operations, counts.OperationCount, breakableName),
         ),
     ];
 }
@@ -279,7 +303,8 @@ function isHourPartial(start, { CompleteSince = 0, ModulesAway }) {
     return start < CompleteSince || ModulesAway.some(({ CompleteUntil = 0 }) => CompleteUntil < end);
 }
 
-function renderRanking(title, ranked, renderName, remark = undefined) {
+/** `total` is the number of different names, which a front end of version 0.12 does not tell. */
+function renderRanking(noun, ranked, total, renderName, remark = undefined) {
     const renderEntry = ({ Name, Count }) =>
         h(
             "li",
@@ -289,9 +314,13 @@ function renderRanking(title, ranked, renderName, remark = undefined) {
             setRelativeSize(h("i", {}), "width", Count / ranked[0].Count),
         );
     const entries = ranked.slice(0, RANKING_SIZE).map(renderEntry);
+    const omitted = (total ?? ranked.length) - entries.length;
+    const bound = total < MAX_EXACT_NAME_COUNT ? "" : "at least ";
+    const omission =
+        omitted > 0 && h("div", { class: "card-foot" }, `And ${bound}${formatCount(omitted, `more ${noun}`)}`);
     return card(
-        title,
-        entries.length ? h("ol", { class: "ranking" }, entries) : mutedParagraph("None."),
+        `Top ${noun}s`,
+        entries.length ? [h("ol", { class: "ranking" }, entries), omission] : mutedParagraph("None."),
         remark && h("small", {}, remark),
     );
 }
@@ -340,6 +369,6 @@ function renderNoReaderNotice() {
         "warning",
         "This service does not let accounts look up events",
         "Its operators can start an event reader: ",
-        code("keystead up --events"),
+        command("keystead up --events"),
     );
 }

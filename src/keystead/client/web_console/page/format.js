@@ -49,6 +49,17 @@ export function formatEnumName(name) {
     return capitalize(lower);
 }
 
+/** Convert an error code in an event, such as "AccessDeniedException", to "Access denied". */
+export function formatErrorCode(errorCode) {
+    const name = errorCode.replace(/^KMS|Exception\b/g, "");
+    return formatEnumName(name.replace(/\bTag\b/g, "InvalidTag").replace(/\bValidation\b/g, "InvalidValue"));
+}
+
+/** Capitalize a line that a command would print, unless it begins with a name such as module-2 or keystead:ReKey. */
+export function formatSentence(text) {
+    return /^[a-z]+[ ,]/.test(text) ? capitalize(text) : text;
+}
+
 export function capitalize(text) {
     return text.charAt(0).toUpperCase() + text.slice(1);
 }
@@ -84,6 +95,11 @@ export function parseCaller(text) {
     if (parts.length === 1) return parts[0] || text;
     if (["user", "role"].includes(parts[0])) return `${parts[0]}/${parts.at(-1)}`;
     return `assumed-role/${parts.slice(-2).join("/")}`;
+}
+
+/** Name a user, role or session with its kind, without the account and the path. */
+export function formatPrincipalArn(arn) {
+    return arn.endsWith(":root") ? "root" : parseCaller(arn);
 }
 
 /** Return the part after the last slash or colon of an ARN. */

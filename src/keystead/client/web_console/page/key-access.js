@@ -1,24 +1,58 @@
-// Shows whom a key's policy and grants name. Identity policies can be read only on the host.
+// Shows who can use a key. The console process decides that with the code of `keystead access who`.
 
-import { getGrantee } from "./changes.js";
-import { asyncContent, badge, breakableName, code, errorNotice, h, notice } from "./elements.js";
+import { badge, breakableName, code, command, h, mutedParagraph, notice } from "./elements.js";
+import { capitalize, formatCount, formatSentence } from "./format.js";
 import { table } from "./table.js";
 
 const ACCOUNT_PATTERN = /^(?:arn:aws:iam::)?(\d{12})(?::root)?$/;
+const GRANT_ID_PATTERN = /(grant [0-9a-f]{16})[0-9a-f]{48}/; // shortened as in the list of grants
 const IDENTITY_PATTERN = /^arn:aws:(?:iam|sts)::(\d{12}):(.+)$/;
 
-/** `policy` and `grants` are promises, either of which can be denied. */
-export function renderAccess(key, policy, grants) {
+export function renderAccess(report) {
+    const { principals, unread, related_keys: relatedKeys } = report;
+    const gaps = unread.map(({ what, next_step: nextStep }) => h("li", {}, `${capitalize(what)}; ${nextStep}.`));
+    const count = principals.length ? formatCount(principals.length, "principal") : "Nobody";
     return [
-        notice(
-            "warning",
-            "Identity policies are not shown",
-            "Where an account is named, they decide which of its users and roles have access, as after ",
-            code("keystead access grant"),
-            ". To list each of them, run on the host: ",
-            code(`keystead access who ${key.Arn}`),
+        gaps.length > 0 &&
+            notice("warning", "This list is incomplete", h("ul", {}, gaps), [
+                "Principals and permissions may be missing. For the whole answer, run on the host: ",
+                command(report.command),
+            ]),
+        relatedKeys.length > 0 &&
+            notice(
+                "warning",
+                "Other regions have the same key material",
+                "These keys have their own policies and grants:",
+                relatedKeys.map((arn) => h("div", {}, code(arn))),
+            ),
+        principals.length
+            ? table("Who can use it", ["Principal", "Operations"], principals.map(renderPrincipalRow))
+            : mutedParagraph("Nobody was found."),
+        h(
+            "div",
+            { class: "card-foot" },
+            `${count} found. Not checked here: service control policies, and permissions boundaries that were set on the host. Both can only take access away.`,
         ),
-        asyncContent(renderRules(key, policy, grants)),
+    ];
+}
+
+function renderPrincipalRow({ arn, name, permissions, delegates_with: delegatesWith, assumed_by: assumedBy }) {
+    const renderPermission = ({ operations, reasons }) =>
+        h(
+            "div",
+            { class: "permission" },
+            formatSentence(operations),
+            reasons.map((reason) => h("small", {}, capitalize(reason.replace(GRANT_ID_PATTERN, "$1")))),
+        );
+    return [
+        h(
+            "div",
+            { class: "principal" },
+            h("b", { title: arn }, breakableName(name)),
+            assumedBy.length > 0 && h("small", {}, `Can be assumed by ${assumedBy.join(", ")}`),
+            delegatesWith !== "" && h("div", { title: delegatesWith }, badge("plain", "Can give access")),
+        ),
+        permissions.map(renderPermission),
     ];
 }
 
@@ -27,69 +61,9 @@ export function principalName(principal, key) {
 }
 
 function formatPrincipal(principal, ownAccount) {
-    if (principal === "*") return "Everyone, in any account";
     const wholeAccount = ACCOUNT_PATTERN.exec(principal)?.[1];
     if (wholeAccount) return wholeAccount === ownAccount ? "This account" : `Account ${wholeAccount}`;
     const [, account, name] = IDENTITY_PATTERN.exec(principal) ?? [];
     if (!name) return principal;
     return account === ownAccount ? name : `${name} of account ${account}`;
-}
-
-async function renderRules(key, policy, grants) {
-    const results = await Promise.allSettled([
-        policy.then((text) =>
-            toList(JSON.parse(text).Statement).map((entry, index) => statementRow(key, entry, index)),
-        ),
-        grants.then((list) => list.map((grant) => grantRow(key, grant))),
-    ]);
-    const rows = results.flatMap((result) => result.value ?? []);
-    return [
-        rows.length > 0 && table("Who can use it", ["Principal", "Effect", "Operations", "Source"], rows),
-        results.map((result) => result.reason && errorNotice(result.reason)),
-    ];
-}
-
-function statementRow(key, statement, index) {
-    const element = statement.Principal ?? statement.NotPrincipal;
-    const principals = element === "*" ? [element] : Object.values(element).flat();
-    const actions = toList(statement.Action ?? statement.NotAction).join(", ");
-    const coversKey = toList(statement.Resource).some((resource) => resource === "*" || resource === key.Arn);
-    const resources = statement.NotResource
-        ? { NotResource: statement.NotResource }
-        : { Resource: toList(statement.Resource) };
-    const limits = [statement.Condition, !coversKey && resources].filter(Boolean);
-    return [
-        h(
-            "div",
-            {},
-            statement.NotPrincipal && "Everyone except",
-            principals.map((principal) => h("div", {}, principalName(principal, key))),
-        ),
-        effectBadge(statement.Effect, limits),
-        operationsCell(statement.NotAction ? `All except ${actions}` : actions, limits),
-        `Statement ${index + 1}${statement.Sid ? `: ${statement.Sid}` : ""}`,
-    ];
-}
-
-function grantRow(key, grant) {
-    const limits = toList(grant.Constraints);
-    return [
-        principalName(getGrantee(grant), key),
-        effectBadge("Allow", limits),
-        operationsCell(grant.Operations.join(", "), limits),
-        `Grant ${grant.Name || grant.GrantId.slice(0, 16)}`,
-    ];
-}
-
-function effectBadge(effect, limits) {
-    if (limits.length) return badge("warning", `${effect} if`);
-    return badge(effect === "Allow" ? "good" : "bad", effect);
-}
-
-function operationsCell(operations, limits) {
-    return [operations, limits.map((limit) => h("small", {}, code(JSON.stringify(limit))))];
-}
-
-function toList(value) {
-    return [value ?? []].flat();
 }

@@ -2,9 +2,10 @@
 
 import { getAction, LIFECYCLE_CHANGES } from "./changes.js";
 import { showConfirmDialog } from "./dialog.js";
-import { absoluteTime, announce, asyncContent, button, code, h, notice } from "./elements.js";
+import { absoluteTime, announce, asyncContent, button, command, h, notice } from "./elements.js";
 import { capitalize } from "./format.js";
-import { call, fetchReport, ServiceError } from "./service.js";
+import { callToChange, fetchReport, ServiceError } from "./service.js";
+import { readTags } from "./tag-fields.js";
 
 const RECENT_USE_SECONDS = 90 * 86_400; // as for keystead key delete
 
@@ -23,7 +24,7 @@ export function removeButton(key, change, subject) {
 
 /** Return a `keystead` command for a key. The region is named, because the console's may not be the profile's. */
 export function keyCommand(key, verb, ...options) {
-    return code(["keystead key", verb, key.KeyId, ...options, "--region", key.Arn.split(":")[3]].join(" "));
+    return command(["keystead key", verb, key.KeyId, ...options, "--region", key.Arn.split(":")[3]].join(" "));
 }
 
 /** Return the end of the denial message; its beginning only repeats the caller, action and key. */
@@ -75,9 +76,10 @@ function confirmChange(key, change) {
         label: denial ? `${change.label} anyway` : change.label,
         isDangerous: change.isDangerous,
         ready: warning && Promise.allSettled([warning, names]),
-        async submit(values) {
+        async submit(typed, formData) {
+            const values = { ...typed, tags: readTags(formData) };
             if (change.labels) await requireAcceptedRisk(key, change.labels(values), shownRisks);
-            await call(change.operation, { KeyId: key.Arn, ...(await change.parameters?.(values, key)) });
+            await callToChange(change.operation, { KeyId: key.Arn, ...(await change.parameters?.(values, key)) });
             return () => {
                 announce((key.MultiRegion && change.multiRegionMessage) || change.successMessage);
                 key.reload();

@@ -8,6 +8,7 @@ import {
     card,
     chip,
     code,
+    command,
     copyableCode,
     definitionList,
     errorNotice,
@@ -26,6 +27,7 @@ import {
     formatCount,
     formatEnumName,
     formatKeySpec,
+    formatPrincipalArn,
     formatTime,
     getDisplayState,
     getResourceId,
@@ -96,6 +98,7 @@ async function loadKey(id, signal, reload) {
         kmipClient,
         callForKey,
         list,
+        access: () => fetchReport("access", { key: key.Arn }, signal),
         reload,
     };
 }
@@ -121,7 +124,6 @@ function requireRequestedKey({ KeyId, Arn }, requestedId) {
 function renderKey(key) {
     const state = stateBadge(getDisplayState(key.KeyState, key.isSuspended));
     const policy = key.callForKey("GetKeyPolicy").then(({ Policy }) => Policy);
-    const grants = key.list("ListGrants", "Grants");
     const parts = [
         card("Overview", renderOverview(key), hasPublicKey(key) && downloadButton(key)),
         asyncContent(renderVersions(key).catch((error) => card("Versions", errorNotice(error)))),
@@ -131,8 +133,8 @@ function renderKey(key) {
             card("Aliases", asyncContent(renderAliases(key)), changeButton(key, changes.ADD_ALIAS)),
             card("Tags", asyncContent(renderTags(key)), changeButton(key, changes.ADD_TAG)),
         ),
-        card("Who can use it", renderAccess(key, policy, grants)),
-        card("Grants", asyncContent(renderGrants(key, grants))),
+        card("Who can use it", asyncContent(key.access().then(renderAccess))),
+        card("Grants", asyncContent(renderGrants(key))),
         card("Key policy", asyncContent(policy.then((text) => jsonBlock("Key policy", text)))),
     ];
     const side = [card("Lifecycle", renderLifecycle(key)), card("Your permissions", renderPermissions(key))];
@@ -191,6 +193,8 @@ function renderOverview(key) {
 async function renderVersions(key) {
     if (key.KeySpec !== "SYMMETRIC_DEFAULT" || key.CustomKeyStoreId || key.kmipClient)
         return card("Versions", mutedParagraph("Keys of this type have one version, and are not rotated."));
+    if (key.KeyState === "PendingImport")
+        return card("Versions", mutedParagraph("Its versions are shown once its key material is imported."));
     const [materials, rotation] = await Promise.all([
         key.list("Keystead.ListKeyMaterials", "Materials"),
         key.callForKey("GetKeyRotationStatus"),
@@ -263,8 +267,8 @@ function renderList(emptyText, items) {
         : mutedParagraph(emptyText);
 }
 
-async function renderGrants(key, grants) {
-    const rows = (await grants).map((grant) => [
+async function renderGrants(key) {
+    const rows = (await key.list("ListGrants", "Grants")).map((grant) => [
         h(
             "div",
             { class: "name-cell" },
@@ -276,7 +280,7 @@ async function renderGrants(key, grants) {
         removeButton(
             key,
             changes.revokeGrant(grant),
-            `${changes.getGrantLabel(grant)} for ${getResourceId(changes.getGrantee(grant))}`,
+            `${changes.getGrantLabel(grant)} for ${formatPrincipalArn(changes.getGrantee(grant))}`,
         ),
     ]);
     return rows.length
@@ -286,14 +290,12 @@ async function renderGrants(key, grants) {
 
 function renderLifecycle(key) {
     const available = changes.LIFECYCLE_CHANGES.filter((change) => change.applies(key));
-    const entry = (change) =>
-        h(
-            "li",
-            {},
-            changeButton(key, change),
-            h("small", {}, change.summary),
-            renderDenial(key, change) && h("small", { class: "denied" }, "Not allowed. ", renderDenial(key, change)),
-        );
+    const entry = (change) => {
+        // Most keys allow no restricted action, and are meant not to. Its dialog says how to allow it.
+        const denial = !change.restrictedAction && renderDenial(key, change);
+        const remark = denial && h("small", { class: "denied" }, "Not allowed. ", denial);
+        return h("li", {}, changeButton(key, change), h("small", {}, change.summary), remark);
+    };
     return h("ul", { class: "choices" }, available.map(entry));
 }
 
@@ -349,12 +351,23 @@ function describeOlderCopies(pendingDomainKeys) {
         : "The domain keys of older copies have been dropped.";
 }
 
+function renderHeldNotice({ DueDate }) {
+    return notice(
+        "bad",
+        "This key is past its end date, but not destroyed yet",
+        ["It has been refused since ", absoluteTime(DueDate), ". To keep it, ask an operator: "],
+        [command("keystead status"), " on the host says whether a quorum can revive it."],
+    );
+}
+
 /** Render a key that DescribeKey failed for. If it was shredded, DescribeShredding still knows it. */
 async function renderMissingKey(id, error, signal) {
     const shredding =
         error.code === "NotFoundException" &&
         (await call("Keystead.DescribeShredding", { KeyId: id }, signal).catch(() => false));
-    if (!shredding || shredding.ShreddingStatus === "NONE") return [heading(id), errorNotice(error)];
+    const events = !isAlias(id) && link(["events"], { key: id, since: "3650d" }, "Who used it");
+    if (!shredding || shredding.ShreddingStatus === "NONE")
+        return [heading(id, undefined, events), shredding?.HeldKey ? renderHeldNotice(shredding) : errorNotice(error)];
     const isComplete = shredding.ShreddingStatus === "SHRED_COMPLETE";
     const holders = shredding.Holders.map((entry) => [
         code(entry.ModuleId),
@@ -362,13 +375,13 @@ async function renderMissingKey(id, error, signal) {
         formatEnumName(entry.Fate),
     ]);
     return [
-        heading(id, undefined, badge("bad", "Shredded"), link(["events"], { key: id }, "Who used it")),
+        heading(id, undefined, badge("bad", "Shredded"), events),
         notice(
             isComplete ? "good" : "warning",
             isComplete ? "Shredding is complete" : "Nobody can use this key any more, but shredding is not complete",
             describeOlderCopies(shredding.AwaitedDomainKeys),
             isComplete ? " For the receipt, run on the host: " : " To complete it, run on the host: ",
-            code("keystead shred finish"),
+            command("keystead shred finish"),
         ),
         card(
             "Shredding",

@@ -30,14 +30,14 @@ import {
 import { KeySearch } from "./key-search.js";
 import { showCreateKeyDialog } from "./new-key.js";
 import { sleep } from "./service.js";
-import { sortedTable, sortItems } from "./table.js";
+import { SortedTable, sortItems } from "./table.js";
 
 const PAGE_SIZE = 50;
 const MAX_SORTED_KEYS = 5_000;
 const SEARCH_DEBOUNCE_MS = 200; // the search starts after this long without a keystroke
 const MAX_VISIBLE_TAGS = 3;
 const COLUMNS = [
-    { name: "Key", sortBy: (key) => getAlias(key) ?? key.KeyId, render: renderName },
+    { name: "Key", sortBy: (key) => key.names[0] ?? key.KeyId, render: renderName },
     { name: "State", sortBy: (key) => key.state, render: (key) => stateBadge(key.state) },
     { name: "Type", sortBy: (key) => key.KeySpec, render: renderType },
     { name: "Tags", render: renderTags },
@@ -68,12 +68,15 @@ export function renderKeysView({ query, signal, caller }) {
         [["", "Any"], ...[...KEY_STATE_TONES.keys()].map((keyState) => [keyState, formatEnumName(keyState)])],
         query.get("state"),
     );
-    const [results, problem] = [h("div", {}), h("div", {})];
+    const [list, remark, problem] = [new SortedTable("Keys", COLUMNS, sortBy), h("div", {}), h("div", {})];
+    const results = h("div", {}, remark, list.element);
+    list.element.hidden = true;
     const [status, fetched, next] = [h("span", { role: "status" }), h("span", {}), h("span", {})];
     const sorted = COLUMNS.find((column) => column.sortBy && column.name === query.get("sort"));
     let order = { column: sorted?.name, isDescending: query.get("order") === "descending" };
     let rows = Math.max(Number.parseInt(query.get("rows"), 10) || 0, PAGE_SIZE);
     let search = new KeySearch(text.value, state.value);
+    let searchedText = text.value;
     let loadController = new AbortController();
 
     /** Load as many keys as the rows and their order need. After a failure, the rows stay as they are. */
@@ -84,6 +87,7 @@ export function renderKeysView({ query, signal, caller }) {
         results.setAttribute("aria-busy", "true");
         setContent(problem);
         setContent(status, "Searching…");
+        let hasFailed = false;
         try {
             await sleep(delay, loadSignal);
             saveUrl();
@@ -98,8 +102,9 @@ export function renderKeysView({ query, signal, caller }) {
         } catch (error) {
             if (loadSignal.aborted) return;
             setContent(problem, errorNotice(error));
+            hasFailed = true;
         }
-        draw();
+        draw(hasFailed);
         results.removeAttribute("aria-busy");
     }
 
@@ -123,14 +128,15 @@ export function renderKeysView({ query, signal, caller }) {
         const shown = sortItems(COLUMNS, search.listBestFirst(), order).slice(0, rows);
         const emptyText =
             text.value || state.value ? "No matching keys." : "This account has no keys in this region yet.";
-        const empty = search.isComplete && mutedParagraph(emptyText);
-        setContent(results, shown.length ? sortedTable("Keys", COLUMNS, shown, order, sortBy) : empty);
+        setContent(remark, search.isComplete && !shown.length && mutedParagraph(emptyText));
+        list.show(shown, order);
+        list.element.hidden = !shown.length;
     }
 
-    function draw() {
+    function draw(hasFailed) {
         const found = search.keys.length;
         drawRows();
-        if (found) results.prepend(renderPartialOrderNotice(search, order) || "");
+        if (found) setContent(remark, renderPartialOrderNotice(search, order, hasFailed));
         setContent(status, search.hasAnswered && describeRows(Math.min(rows, found), search));
         setContent(fetched, search.hasAnswered && fetchTime(search.startTime));
         const hasMore = found > rows || (found > 0 && !search.isComplete);
@@ -138,6 +144,8 @@ export function renderKeysView({ query, signal, caller }) {
     }
 
     function searchAnew(delay) {
+        if (text.value !== searchedText) order = {}; // so that the best match comes first
+        searchedText = text.value;
         search = new KeySearch(text.value, state.value);
         rows = PAGE_SIZE;
         load(rows, delay);
@@ -177,26 +185,26 @@ function describeRows(shown, { keys, isComplete }) {
     return `${shown < keys.length ? `The first ${formatNumber(shown)} of ` : ""}${formatCount(keys.length, "key")}`;
 }
 
-function renderPartialOrderNotice(search, order) {
+function renderPartialOrderNotice(search, order, hasFailed) {
     if (order.column ? search.isComplete : !search.mayLackExactMatches) return undefined;
     return notice(
         "warning",
         `This order covers only the first ${formatCount(search.keys.length, "key")}`,
-        "There are more, and newer ones come later. Narrow the search to include them.",
+        hasFailed
+            ? "The others could not be loaded."
+            : "There are more, and newer ones come later. Narrow the search to include them.",
     );
 }
 
-function getAlias(key) {
-    return key.Aliases[0]?.replace("alias/", "");
-}
-
-function renderName(key) {
-    const alias = getAlias(key);
+function renderName({ KeyId, Description, names, matchingNames, isIdMatch }) {
+    const [name, ...otherMatches] = names.slice(0, Math.max(matchingNames, 1));
     return h(
         "div",
         { class: "name-cell" },
-        link(["keys", key.KeyId], {}, alias ?? code(key.KeyId)),
-        h("small", {}, key.Description || (alias && code(key.KeyId))),
+        link(["keys", KeyId], {}, name ?? code(KeyId)),
+        otherMatches.length > 0 && h("small", {}, `Also named ${otherMatches.join(", ")}`),
+        Description ? h("small", {}, Description) : undefined,
+        name && (isIdMatch || !Description) && h("small", {}, code(KeyId)),
     );
 }
 
@@ -206,8 +214,10 @@ function renderType(key) {
     return h("div", { class: "nowrap" }, formatKeySpec(key.KeySpec), usage);
 }
 
-function renderTags({ Tags }) {
-    const chips = Tags.slice(0, MAX_VISIBLE_TAGS).map((tag) => chip(`${tag.TagKey}=${tag.TagValue}`));
+function renderTags({ Tags, matchingTags }) {
+    const chips = Tags.slice(0, Math.max(matchingTags, MAX_VISIBLE_TAGS)).map((tag) =>
+        chip(`${tag.TagKey}=${tag.TagValue}`),
+    );
     const hidden = Tags.length - chips.length;
     return chips.length > 0 && h("div", { class: "row chips" }, chips, hidden > 0 && chip(`${hidden} more`));
 }

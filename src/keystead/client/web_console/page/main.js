@@ -2,23 +2,25 @@
 
 import { closeDialogs } from "./dialog.js";
 import { renderDomainView } from "./domain.js";
-import { code, errorNotice, h, heading, link, mutedParagraph, setContent } from "./elements.js";
+import { command, errorNotice, h, heading, link, mutedParagraph, setContent } from "./elements.js";
 import { renderEventsView } from "./events.js";
 import { renderKeyView } from "./key.js";
 import { renderKeysView } from "./keys.js";
-import { fetchCallerIdentity, openSession, sleep } from "./service.js";
+import { fetchCallerIdentity, openSession, requireSession, sleep } from "./service.js";
 import { joinSession } from "./session.js";
 
 const LOGIN_LINK_PREFIX = "#link=";
 const OTHER_TABS_TIMEOUT_MS = 1_000;
 const RETRY_INTERVAL_MS = 3_000;
 const SLOW_VIEW_MS = 2_000; // until then, the previous view stays
+const LOADING_POLL_INTERVAL_MS = 50;
 const VIEWS = new Map([
     ["keys", renderKeysView],
     ["events", renderEventsView],
     ["domain", renderDomainView],
 ]);
 const main = document.querySelector("main");
+const positionsByUrl = new Map();
 let viewController = new AbortController();
 let currentCaller;
 
@@ -37,7 +39,7 @@ async function ensureSession() {
 /** Return the caller of another tab's session. If that tab responds after the timeout, the view is shown then. */
 async function askOtherTabs(error) {
     if (error.code !== "NoSession") throw error;
-    const joined = joinSession(fetchCallerIdentity).then(() => true);
+    const joined = joinSession(requireSession).then(() => true);
     if (await Promise.race([joined, sleep(OTHER_TABS_TIMEOUT_MS)])) return fetchCallerIdentity();
     joined.then(() => route());
     throw error;
@@ -56,6 +58,7 @@ function showCaller({ Arn, Account, Region, Endpoint }) {
 }
 
 async function route(event) {
+    if (event?.oldURL && !main.ariaBusy) positionsByUrl.set(event.oldURL, scrollY);
     viewController.abort();
     viewController = new AbortController();
     const { signal } = viewController;
@@ -70,6 +73,15 @@ async function route(event) {
     setContent(main, content);
     main.removeAttribute("aria-busy");
     if (event) focusContent();
+    if (event?.oldURL) restorePosition(signal);
+}
+
+/** Return to where the user has left a list, once its rows are there. */
+async function restorePosition(signal) {
+    const position = !location.hash.startsWith("#/keys/") && positionsByUrl.get(location.href);
+    if (!position) return;
+    while (main.querySelector("[aria-busy]") && !signal.aborted) await sleep(LOADING_POLL_INTERVAL_MS);
+    if (!signal.aborted && !scrollY) scrollTo(0, position);
 }
 
 function renderView(signal) {
@@ -85,7 +97,7 @@ function renderView(signal) {
 function renderWaiting() {
     return heading("Waiting for an answer", [
         "If none comes, ",
-        code("keystead status"),
+        command("keystead status"),
         " on the host names the cause.",
     ]);
 }
@@ -95,7 +107,7 @@ function renderUnavailable(error, signal) {
     if (error.code !== "NoSession") return [heading("This page cannot be shown"), errorNotice(error)];
     const advice = mutedParagraph(
         "Each link works once. ",
-        code("keystead console"),
+        command("keystead console"),
         " has printed a new one in its terminal.",
     );
     return [heading("Open the link in your terminal", error.message), h("div", { class: "card" }, advice)];
@@ -106,6 +118,7 @@ function focusContent() {
     main.querySelector("h1")?.focus();
 }
 
+history.scrollRestoration = "manual"; // the browser would try before the rows have arrived
 document.getElementById("skip").addEventListener("click", focusContent);
 addEventListener("hashchange", route);
 route();

@@ -4,6 +4,7 @@ import { showConfirmDialog } from "./dialog.js";
 import { announce, buildViewUrl, checkbox, field, h, input, options, select, setContent } from "./elements.js";
 import { formatKeySpec, KEY_USAGE_LABELS } from "./format.js";
 import { createNamedKey } from "./service.js";
+import { readTags, tagRows } from "./tag-fields.js";
 
 const RSA_SPECS = ["RSA_2048", "RSA_3072", "RSA_4096"];
 const NIST_SPECS = ["ECC_NIST_P256", "ECC_NIST_P384", "ECC_NIST_P521"];
@@ -44,9 +45,9 @@ export function showCreateKeyDialog(caller) {
     usage.addEventListener("change", updateSpecOptions);
     updateSpecOptions();
 
-    async function submit({ alias, description, usage, spec, tags, further }) {
+    async function submit({ alias, description, usage, spec, further }, formData) {
         const policy = further && buildExtendedPolicy(caller.Account);
-        const id = await createNamedKey({ name: alias, description, usage, spec, tags: splitLines(tags), policy });
+        const id = await createNamedKey({ name: alias, description, usage, spec, tags: readTags(formData), policy });
         return () => {
             announce("The key is created.");
             location.hash = buildViewUrl(["keys", id]);
@@ -64,23 +65,12 @@ export function showCreateKeyDialog(caller) {
             field("Alias", input("alias", { ...ALIAS_INPUT_ATTRIBUTES, required: true }), ALIAS_HINT),
             field("Description", input("description", { maxlength: 8192 })),
             h("div", { class: "pair" }, field("Usage", usage), field("Type", spec)),
-            field(
-                "Tags",
-                h("textarea", { name: "tags", rows: 2, spellcheck: "false" }),
-                "One NAME=VALUE on each line.",
-            ),
+            tagRows(),
             checkbox("Let the account also shred, suspend and reinstate it", { name: "further" }),
         ],
         label: "Create key",
         submit,
     });
-}
-
-function splitLines(text) {
-    return text
-        .split("\n")
-        .map((line) => line.trim())
-        .filter(Boolean);
 }
 
 function buildExtendedPolicy(account) {

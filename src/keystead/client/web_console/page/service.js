@@ -4,7 +4,9 @@ import { getToken, setToken } from "./session.js";
 
 const MAX_ATTEMPTS = 6;
 const RETRY_DELAY_MS = 500; // the lowest quota is two requests per second
-const TRANSIENT_ERROR_CODE_PATTERN = /^(NoAnswer|HTTP 5..|(DependencyTimeout|KMSInternal|Throttling)Exception)$/;
+const TRANSIENT_ERROR_CODE_PATTERN =
+    /^(NoAnswer|ResponseLost|HTTP 5..|(DependencyTimeout|KMSInternal|Throttling)Exception)$/;
+const PING_PATH = "/ping";
 
 /** An error response from Keystead or from the console process, with its protocol error code. */
 export class ServiceError extends Error {
@@ -17,6 +19,12 @@ export class ServiceError extends Error {
     get isTransient() {
         return TRANSIENT_ERROR_CODE_PATTERN.test(this.code);
     }
+
+    /** Whether the request may have taken effect nevertheless. */
+    get leavesOutcomeOpen() {
+        if (this.code === "ThrottlingException") return false;
+        return this.isTransient || ["ConsoleStopped", "UnexpectedResponse"].includes(this.code);
+    }
 }
 
 /** Exchange the secret of a link for a session. */
@@ -25,8 +33,13 @@ export async function openSession(secret) {
 }
 
 /** Return the principal that signs the requests, and their region and endpoint. */
-export function fetchCallerIdentity(token = getToken()) {
-    return post("/caller", token);
+export function fetchCallerIdentity() {
+    return post("/caller", getToken());
+}
+
+/** Throw unless the console process accepts a token. It answers that by itself, also during an outage of Keystead. */
+export function requireSession(token) {
+    return post(PING_PATH, token);
 }
 
 /** Call an operation and return its response. Only throttled requests are retried, since they changed nothing. */
@@ -41,6 +54,15 @@ export async function call(operation, parameters = {}, signal = undefined) {
     }
 }
 
+/** Call an operation that changes something. If that fails, the error says whether it `mayHaveChanged` it. */
+export function callToChange(operation, parameters) {
+    return call(operation, parameters).catch(noteOpenOutcome);
+}
+
+function noteOpenOutcome(error) {
+    throw Object.assign(error, { mayHaveChanged: error.leavesOutcomeOpen });
+}
+
 /** Return a report, which the console process computes with the code of the commands. */
 export function fetchReport(name, query, signal = undefined) {
     return post(`/reports/${name}`, getToken(), query, signal);
@@ -48,7 +70,7 @@ export function fetchReport(name, query, signal = undefined) {
 
 /** Create a key with a name, as `keystead key create` does, and return its ID. */
 export async function createNamedKey(options) {
-    return (await post("/named-keys", getToken(), options)).id;
+    return (await post("/named-keys", getToken(), options).catch(noteOpenOutcome)).id;
 }
 
 /** Return the entries of all pages of a listing. */
@@ -71,18 +93,27 @@ export async function sleep(milliseconds, signal) {
 
 async function post(path, secret, parameters = {}, signal = undefined) {
     const headers = { Authorization: `Bearer ${encodeURIComponent(secret)}` };
-    const response = await fetch(path, { method: "POST", headers, body: JSON.stringify(parameters), signal }).catch(
-        () => {
-            signal?.throwIfAborted();
-            throw new ServiceError("ConsoleStopped", "keystead console is no longer running. Start it again.");
-        },
-    );
-    const body = await response.text();
+    const explainLoss = async () => {
+        signal?.throwIfAborted();
+        if (path !== PING_PATH && (await isConsoleRunning()))
+            throw new ServiceError("ResponseLost", "The connection to keystead console broke, but it still runs.");
+        throw new ServiceError("ConsoleStopped", "Start it again, and open the link that it prints.");
+    };
+    const request = { method: "POST", headers, body: JSON.stringify(parameters), signal };
+    const response = await fetch(path, request).catch(explainLoss);
+    const body = await response.text().catch(explainLoss);
     signal?.throwIfAborted();
     const result = parseResponse(body || "{}");
     if (!response.ok)
         throw new ServiceError(result.__type ?? `HTTP ${response.status}`, result.message ?? result.Message);
     return result;
+}
+
+function isConsoleRunning() {
+    return requireSession(getToken()).then(
+        () => true,
+        (error) => error.code !== "ConsoleStopped",
+    );
 }
 
 function parseResponse(body) {
