@@ -101,7 +101,7 @@ DOMAIN = (
     Step("domain request abandon", "no domain change", ExitStatus.NOT_FOUND),
     Step("domain request discard-damaged payroll", "is not damaged", ExitStatus.NOT_FOUND),
     Step("domain request undelete-keys payroll"),
-    Step(f"{_SIGNED} remove-module module-3"),
+    Step(f"{_SIGNED} remove-module module-3", "publish the new statement fingerprint"),
     Step(f"{_SIGNED} record-destruction unix:run/module-3.sock"),
 )
 ERASURE = (
@@ -110,6 +110,9 @@ ERASURE = (
     Step("shred finish --retired-keys --key operator_key --yes", "SHRED_COMPLETE"),
     Step("shred verify receipts/{shredded}.receipt", "SHRED_COMPLETE"),
     Step("shred verify receipts/{shredded}.receipt --json", "no_material"),
+    Step("shred verify receipts/{shredded}.receipt --statement erasure.txt", "is complete"),
+    Step("shred verify erasure.txt", "has no key material"),
+    Step("shred verify receipts/{shredded}.receipt --statement x --last-copy-gone", "may not be", ExitStatus.REFUSED),
     Step("shred receipt {shredded}", "signed by 2"),
     Step("rotation abort --key operator_key", "rotation status", ExitStatus.REFUSED),
     Step("rotation begin --key operator_key", "healed     yes"),

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, RetireDomainKey
-from keystead.core.keys.receipt import RECEIPT_BODY_CODEC, ShreddingReceiptBody, build_unsigned_shredding_receipt
+from keystead.core.keys.receipt import ShreddingReceiptBody, build_receipt_body
 from keystead.core.keys.record import KeyRecord, KeyTransaction
 from keystead.core.protocols.module_session.messages import ApplyReplicationResponse, ErrorResponse
 from keystead.errors import NotShredded
@@ -102,9 +102,7 @@ class Replica:
     def request_receipt_body(self) -> ShreddingReceiptBody:
         """Return the receipt body that a member of the far region signs."""
         domain = self.far.domain
-        return RECEIPT_BODY_CODEC.decode(
-            build_unsigned_shredding_receipt(self.far.open_key(self.key), domain.state, domain.hash)
-        )
+        return build_receipt_body(self.far.open_key(self.key), domain.state, domain.hash)
 
     def can_be_opened(self, *old_slots: dict[str, bytes]) -> bool:
         """Whether all messages and copies, the far modules' present state and these old root slots open the replica."""

@@ -7,10 +7,17 @@ from keystead.core.domain.change_request import AddDomainKey, DropDomainKey, Ret
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.state import DomainState, derive_operator_id
 from keystead.core.domain.succession import verify_next_domain_token
+from keystead.core.keys import erasure_summary
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys.receipt import SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord, apply_key_change
-from keystead.core.protocols.module_session.messages import ErrorResponse, ShreddingReceiptResponse, SignReceipt
+from keystead.core.keys.short_statement import OperatorClaims, ShortProof, Signer, hash_claims
+from keystead.core.protocols.module_session.messages import (
+    ErrorResponse,
+    ShreddingReceiptResponse,
+    SignErasureSummary,
+    SignReceipt,
+)
 from keystead.errors import Refusal
 from keystead.identifiers import KeyId, root_arn
 from keystead.primitives.digest import sha256
@@ -102,6 +109,24 @@ def collect_receipt(domain: ModuleDomain, record: KeyRecord) -> bytes:
         bodies.add(answer.body)
     (body,) = bodies
     return receipts.encode_receipt(body, signatures)
+
+
+def collect_short_proof(domain: ModuleDomain, record: KeyRecord, claims: OperatorClaims) -> ShortProof:
+    """Return the proof for a statement of format 3, signed by every member."""
+    officer, digest = domain.keys["officer"], hash_claims(claims)
+    content = erasure_summary.build_request_content(record.head, digest)
+    signature = officer.sign(erasure_summary.REQUEST_NAMESPACE, content)
+    request = SignErasureSummary(record.head, record.tokens, derive_operator_id(officer.public_key), signature, digest)
+    signers, summaries = [], set()
+    for host in sorted(domain.hosts, key=lambda host: host.member.id):
+        answer = host.call(request)
+        if isinstance(answer, ErrorResponse):
+            raise answer.to_exception()
+        assert isinstance(answer, ShreddingReceiptResponse)
+        signers.append(Signer(host.member.ed25519, host.member.mldsa65, answer.signature))
+        summaries.add(answer.body)
+    (summary,) = summaries
+    return ShortProof(summary, tuple(signers), claims)
 
 
 def verify_domain_states(genesis: bytes, tokens: list[bytes]) -> Mapping[bytes, DomainState]:

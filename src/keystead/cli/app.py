@@ -98,7 +98,7 @@ def _point_out_misplaced_options(root: TyperGroup, arguments: list[str]) -> None
     levels = list(parse_levels(root, arguments))
     understood = {name for level in levels for option in level.typed for name in option.opts}
     rejected = {word.partition("=")[0] for word in arguments if word.startswith("-")} - understood
-    if arguments[:1] == ["verify"] and "--domain" in rejected:
+    if arguments[:1] == ["verify"] and rejected & {"--domain", "--fingerprint"}:
         print_message(f"to check an erasure statement, run: {format_remote_command('shred', *arguments)}")
     for group, subcommand in zip(levels, levels[-1].path, strict=False):
         if not group.command.invoke_without_command:  # otherwise, its options may mean something else

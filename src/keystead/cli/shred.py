@@ -1,9 +1,9 @@
 """``keystead shred``: receipts for shredded keys."""
 
 import sys
-from functools import partial
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
@@ -21,6 +21,11 @@ from keystead.cli.rotation import OptionalViaOption, choose_host
 from keystead.errors import NotFoundError, UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.primitives import presence
+
+if TYPE_CHECKING:
+    from keystead.admin.domain.documents import DomainDocumentLocation
+
+_FORMAT_WITH_HISTORY: Final = 2
 
 app = typer.Typer(name="shred", help="Make erasures final, and verify their receipts.", no_args_is_help=True)
 
@@ -100,7 +105,7 @@ def verify(  # noqa: PLR0913, options of a command
         Path | None,
         typer.Option(
             metavar="FILE",
-            help="Write a statement that a customer can read and verify. It discloses the domain's public documents.",
+            help="Write a statement that a customer can read and verify. All active modules sign it.",
         ),
     ] = None,
     statement_format: Annotated[
@@ -109,14 +114,25 @@ def verify(  # noqa: PLR0913, options of a command
             "--format",
             metavar="NUMBER",
             min=2,
-            max=2,
-            help="Format of the statement. Statements of format 1 still verify.",
-            show_default="2",
+            max=3,
+            help="Format of the statement. 2 is for auditors, and discloses the domain's whole history.",
+            show_default="3",
         ),
     ] = None,
     note: Annotated[
         list[str] | None,
         typer.Option(metavar="TEXT", help="Add this line to the statement, marked as unverified. Can be repeated."),
+    ] = None,
+    last_copy_gone: Annotated[
+        bool,
+        typer.Option(
+            "--last-copy-gone",
+            help="Claim in the statement that no backup or disk copy holds the key. Refused if a known backup may.",
+        ),
+    ] = False,
+    fingerprint: Annotated[
+        str | None,
+        typer.Option(metavar="VALUE", help="Verify a statement against this value, which the operator has published."),
     ] = None,
     data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
@@ -125,32 +141,29 @@ def verify(  # noqa: PLR0913, options of a command
 ) -> None:
     """Verify a receipt against the domain's public documents. Keystead does not need to be running.
 
-    A statement contains these documents, and needs only --domain.
+    A statement needs only --fingerprint, or in formats 1 and 2 only --domain. Writing format 3 needs the modules.
 
     With a data directory, also checks that the key's record has no key material again.
     """
-    from keystead.client.receipts import is_statement_file, print_statement, verify_statement_file
+    from keystead.client.receipts import is_statement_file, verify_offline
 
-    if (note or statement_format) and statement is None:
-        raise UsageError("--note and --format need --statement", "add --statement FILE")
+    _check_statement_options(statement, statement_format, has_notes=bool(note), last_copy_gone=last_copy_gone)
     if not presence.exists(receipt):
         raise NotFoundError(f"cannot read {receipt}: there is no such file", "check the path")
     needs_installation = statement or domain_directory or is_data_option_typed(context)
     if not needs_installation and is_statement_file(receipt):
-        if domain is None:
-            advice = "add --domain ID, from a source that you trust and not from whoever brought the file"
-            raise UsageError("a statement proves nothing without the domain ID", advice)
-        raise typer.Exit(print_statement(verify_statement_file(receipt, domain), as_json=as_json))
+        raise typer.Exit(verify_offline(receipt, domain, fingerprint, as_json=as_json))
+    if fingerprint is not None:
+        raise UsageError(
+            "--fingerprint verifies only a statement, and without an installation",
+            "give a statement and no other option but --domain or --json; or omit --fingerprint",
+        )
     if sys.platform != "linux":
         raise UsageError(
-            "this command needs Linux for anything but a statement with --domain",
+            "this command needs Linux for anything but a statement with --fingerprint or --domain",
             "ask the operators for a statement; see docs/how-to/prove-an-erasure.md",
         )
-    from keystead.admin.cluster.key_records import fetch_key_record
-    from keystead.admin.cluster.kubectl import get_selected_cluster
     from keystead.admin.domain.documents import DomainDocumentLocation
-    from keystead.admin.domain.shred_receipts import verify_receipt
-    from keystead.admin.erasure.claims import find_claims
 
     data = resolve_data_directory(context, data)
     if not (needs_installation or presence.exists(data)):
@@ -159,16 +172,35 @@ def verify(  # noqa: PLR0913, options of a command
             "ask the operators for a statement; a receipt needs --data, or --domain-directory and --domain",
         )
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    cluster = get_selected_cluster()
-    fetch_record = None if cluster is None else partial(fetch_key_record, cluster)
-    raise typer.Exit(
-        verify_receipt(
-            source,
-            receipt,
-            statement=statement,
-            notes=note or (),
-            find_claims=find_claims,
-            fetch_record=fetch_record,
-            as_json=as_json,
-        )
+    if statement is not None and statement_format != _FORMAT_WITH_HISTORY:
+        from keystead.admin.erasure.verification import write_short_statement
+        from keystead.output.printing import print_result
+
+        result = write_short_statement(source, receipt, statement, tuple(note or ()), is_last_copy_gone=last_copy_gone)
+        raise typer.Exit(print_result(result, as_json=as_json))
+    raise typer.Exit(_verify_with_history(source, receipt, statement, note or (), as_json=as_json))
+
+
+def _check_statement_options(
+    statement: Path | None, statement_format: int | None, *, has_notes: bool, last_copy_gone: bool
+) -> None:
+    if (has_notes or statement_format or last_copy_gone) and statement is None:
+        raise UsageError("--note, --format and --last-copy-gone need --statement", "add --statement FILE")
+    if last_copy_gone and statement_format == _FORMAT_WITH_HISTORY:
+        raise UsageError("format 2 cannot say that the last copy is gone", "omit --format or --last-copy-gone")
+
+
+def _verify_with_history(
+    source: DomainDocumentLocation, file: Path, statement: Path | None, notes: Sequence[str], *, as_json: bool
+) -> int:
+    from keystead.admin.domain.shred_receipts import verify_receipt, verify_short_statement
+    from keystead.admin.erasure.claims import find_claims
+    from keystead.admin.erasure.verification import find_record_reader
+    from keystead.client.receipts import is_short_statement_file
+
+    reader = find_record_reader()
+    if statement is None and is_short_statement_file(file):
+        return verify_short_statement(source, file, reader, as_json=as_json)
+    return verify_receipt(
+        source, file, statement=statement, notes=notes, find_claims=find_claims, fetch_record=reader, as_json=as_json
     )

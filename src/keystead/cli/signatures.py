@@ -104,12 +104,14 @@ def _point_out_erasure_statement(source: str, signature: str | None) -> Iterator
     try:
         yield
     except OperatorError as error:
-        from keystead.client.receipts import is_statement_file
+        from keystead.client.receipts import is_short_statement_file, is_statement_file
 
         file = Path(source)
         if signature is not None or not os.access(file, os.R_OK) or os.path.lexists(f"{source}.sig"):
             raise
-        if is_statement_file(file):
+        if is_short_statement_file(file):
+            command = format_remote_command("shred", "verify", source, "--fingerprint", "VALUE")
+        elif is_statement_file(file):
             command = format_remote_command("shred", "verify", source, "--domain", "ID")
         elif file.suffix == ".receipt":
             command = format_remote_command("shred", "verify", source)

@@ -1,5 +1,9 @@
-"""The part of ``keystead shred verify`` that a customer runs, with only a statement and the domain ID."""
+"""The part of ``keystead shred verify`` that a customer runs, with only a statement and a published value."""
 
+import re
+from base64 import b64decode
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -11,7 +15,8 @@ from keystead.core.domain.change_preview import describe_sealing_key_of_module, 
 from keystead.core.domain.state import DomainState
 from keystead.core.keys import erasure_statement as statements
 from keystead.core.keys import receipt as receipts
-from keystead.core.keys.erasure_text import format_day
+from keystead.core.keys import short_statement
+from keystead.core.keys.erasure_text import Claims, format_day
 from keystead.core.keys.receipt import ShreddingReceiptBody
 from keystead.core.text import decode_text
 from keystead.host.advice import format_remote_command
@@ -19,8 +24,10 @@ from keystead.host.terminal import ExitStatus, print_json, print_lines
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_time
 from keystead.primitives import presence
+from keystead.primitives.digest import format_fingerprint
 
 _DOMAIN_ID_HEX_DIGITS: Final = 64
+_FINGERPRINT_PATTERN: Final = re.compile(r"SHA256:([A-Za-z0-9+/]{42}[AEIMQUYcgkosw048])")
 _MAX_TEXT_BYTES: Final = 65_536
 _LIMITS = (
     "the receipt does not cover a recovery or recovery member that was approved but never installed",
@@ -50,6 +57,9 @@ class RecordCheck(msgspec.Struct, frozen=True):
     """Why the record was not checked."""
 
 
+_NO_RECORD: Final = RecordCheck(reason="only a statement was given")
+
+
 class ReceiptReport(msgspec.Struct, frozen=True):
     """The output of ``keystead shred verify --json``."""
 
@@ -66,6 +76,43 @@ class ReceiptReport(msgspec.Struct, frozen=True):
     newest_version: int
     key_record: RecordCheck = RecordCheck()
     limits: tuple[str, ...] = _LIMITS
+
+
+class ShortReport(msgspec.Struct, frozen=True):
+    """The output of ``keystead shred verify --json`` for a statement of format 3."""
+
+    key: str
+    status: str
+    domain: str
+    marked: str
+    given_up: str
+    statement_fingerprint: str
+    signer_count: int
+    statement: list[str]
+    unverified_notes: tuple[str, ...]
+    unverified_claims: dict[str, str | None]
+    key_record: RecordCheck = _NO_RECORD
+
+
+def build_short_report(statement: short_statement.ShortStatement) -> ShortReport:
+    """Describe a verified statement of format 3."""
+    summary = statement.summary
+    return ShortReport(
+        key=summary.key_arn,
+        status="SHRED_COMPLETE" if summary.is_complete else "SHRED_PENDING",
+        domain=summary.domain.hex(),
+        marked=format_time(summary.marked),
+        given_up=summary.given_up,
+        statement_fingerprint=format_fingerprint(summary.fingerprint),
+        signer_count=statement.signer_count,
+        statement=short_statement.format_statement(statement),
+        unverified_notes=statement.claims.notes,
+        unverified_claims=_format_claims(statement.claims.dates),
+    )
+
+
+def _format_claims(claims: Claims) -> dict[str, str | None]:
+    return {name: format_day(day) if day else None for name, day in msgspec.structs.asdict(claims).items()}
 
 
 def build_report(body: ShreddingReceiptBody, state: DomainState, state_of_signers: DomainState) -> ReceiptReport:
@@ -104,41 +151,128 @@ def parse_domain_id(digits: str) -> DomainId:
     return DomainId(domain)
 
 
+def parse_fingerprint(text: str) -> bytes:
+    """Parse the value of ``--fingerprint``; raises UsageError."""
+    match = _FINGERPRINT_PATTERN.fullmatch(text.strip())
+    if match is None:
+        raise errors.UsageError(
+            f"{text!r} is not a statement fingerprint",
+            "copy SHA256: and the 43 characters after it from where the operator has published them",
+        )
+    return b64decode(match[1] + "=")
+
+
 def is_statement_file(path: Path) -> bool:
     """Return whether a file is meant as a statement. A pipe can be read only once, and counts as a receipt."""
+    return statements.is_statement(_read_beginning(path))
+
+
+def is_short_statement_file(path: Path) -> bool:
+    """Return whether a file is meant as a statement of format 3."""
+    return short_statement.is_short_statement(_read_beginning(path))
+
+
+def _read_beginning(path: Path) -> bytes:
     if not presence.is_file(path):
-        return False
+        return b""
     with path.open("rb") as file:
-        return statements.is_statement(decode_text(file.read(_MAX_TEXT_BYTES), "replace").encode())
+        return decode_text(file.read(_MAX_TEXT_BYTES), "replace").encode()
+
+
+def read_statement(path: Path) -> bytes:
+    """Return a statement in UTF-8; raises OperatorError and FormatError."""
+    return decode_text(read_file(path, statements.MAX_STATEMENT_BYTES)).encode()
+
+
+@contextmanager
+def explain_refusal(path: Path, advice_on_pin: str = "check that it is from this installation") -> Iterator[None]:
+    """Turn the Refusal of a statement into an OperatorError."""
+    try:
+        yield
+    except errors.Refusal as refusal:
+        advice = (
+            advice_on_pin if isinstance(refusal, errors.NotPinned) else "ask for the original file, as an attachment"
+        )
+        raise errors.ForbiddenError(
+            f"{path} is not a valid statement: {refusal}", f"do not rely on it; {advice}"
+        ) from None
 
 
 def verify_statement_file(path: Path, domain: str) -> statements.VerifiedStatement:
-    """Verify a statement for the domain with this ID; raises OperatorError."""
+    """Verify a statement of format 1 or 2 for the domain with this ID; raises OperatorError."""
     domain_id = parse_domain_id(domain)
-    try:
-        text = decode_text(read_file(path, statements.MAX_STATEMENT_BYTES))
-        return statements.verify_statement(text.encode(), domain_id)
-    except errors.Refusal as refusal:
-        advice = "do not rely on it; ask for the original file, as an attachment"
-        if isinstance(refusal, errors.NotPinned):
-            advice = "do not rely on it; check --domain, which differs for each region"
-        raise errors.ForbiddenError(f"{path} is not a valid statement: {refusal}", advice) from None
+    with explain_refusal(path, "check --domain, which differs for each region"):
+        return statements.verify_statement(read_statement(path), domain_id)
+
+
+def verify_offline(path: Path, domain: str | None, fingerprint: str | None, *, as_json: bool) -> int:
+    """Verify a statement of any format against each given value, and print it; raises OperatorError."""
+    is_short = is_short_statement_file(path)
+    if fingerprint is None:
+        if is_short or domain is None:
+            what, option = (
+                ("statement fingerprint", "--fingerprint VALUE") if is_short else ("domain ID", "--domain ID")
+            )
+            advice = f"add {option}, from a source that you trust and not from whoever brought the file"
+            raise errors.UsageError(f"this statement proves nothing without the operator's {what}", advice)
+        return print_statement(verify_statement_file(path, domain), as_json=as_json)
+    pin, domain_id = parse_fingerprint(fingerprint), None if domain is None else parse_domain_id(domain)
+    advice = "check the published values, which differ for each region. The fingerprint changes with the modules"
+    with explain_refusal(path, advice):
+        content = read_statement(path)
+        if is_short:
+            return print_short_statement(_verify_short_statement(content, pin, domain_id), as_json=as_json)
+        return print_statement(_verify_history_with_fingerprint(content, pin, domain_id), as_json=as_json)
+
+
+def _verify_short_statement(content: bytes, fingerprint: bytes, domain: bytes | None) -> short_statement.ShortStatement:
+    statement = short_statement.verify_statement(content, [fingerprint])
+    if domain not in {None, statement.summary.domain}:
+        raise errors.NotPinned("it is from another domain than the one with that ID")
+    return statement
+
+
+def _verify_history_with_fingerprint(
+    content: bytes, fingerprint: bytes, domain: bytes | None
+) -> statements.VerifiedStatement:
+    statement = statements.verify_statement(content, domain or statements.read_claimed_domain(content))
+    # A fingerprint covers the domain ID, so this also stops a forger who brings a domain of their own.
+    if fingerprint not in statement.fingerprints.values():
+        raise errors.NotPinned("the domain never had that fingerprint in the history that it shows")
+    return statement
+
+
+def print_short_statement(
+    statement: short_statement.ShortStatement, key_record: RecordCheck = _NO_RECORD, *, as_json: bool
+) -> int:
+    """Print a verified statement of format 3; return WAITING if the erasure is not complete."""
+    report = msgspec.structs.replace(build_short_report(statement), key_record=key_record)
+    if as_json:
+        print_json(report)
+    else:
+        print_lines("The statement is verified, apart from what the operator claims. It says:", *report.statement)
+    return ExitStatus.DONE if statement.summary.is_complete else ExitStatus.WAITING
 
 
 def print_statement(statement: statements.VerifiedStatement, *, as_json: bool) -> int:
     """Print a verified statement; return WAITING if the erasure is not complete."""
     report = build_report(statement.body, statement.newest_state, statement.state_of_signers)
     lines = statements.format_statement(statement)
+    fingerprints = {version: format_fingerprint(digest) for version, digest in statement.fingerprints.items()}
     if as_json:
-        fields = msgspec.structs.asdict(report) | {"key_record": RecordCheck(reason="only a statement was given")}
+        fields = msgspec.structs.asdict(report) | {"key_record": _NO_RECORD}
         fields |= {"statement": lines, "unverified_notes": statement.notes}
+        fields["statement_fingerprints"] = [
+            {"since_version": version, "value": value} for version, value in fingerprints.items()
+        ]
         if statement.claims is not None:
-            days = msgspec.structs.asdict(statement.claims)
-            fields["unverified_claims"] = {name: format_day(day) if day else None for name, day in days.items()}
+            fields["unverified_claims"] = _format_claims(statement.claims)
         print_json(fields)
     else:
         exception = ", apart from its notes" if statement.notes else ""
         if statement.claims is not None:
             exception = ", apart from what the operator claims"
-        print_lines(f"The statement is verified{exception}. It says:", *lines)
+        print_lines(f"The statement is verified{exception}. It says:", *lines, "")
+        for version, value in fingerprints.items():
+            print_lines(f"From version {version}, the domain has the statement fingerprint {value}")
     return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.core.domain import change_request as changes
 from keystead.core.domain import domain_token, genesis
+from keystead.core.keys import erasure_summary
 from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE
 from keystead.core.protocols.module_session import handshake, messages, rewrapping, work
 from keystead.identifiers import key_arn
@@ -147,6 +148,20 @@ def prepare_key_import(domain):
     return newcomer, messages.ImportRandomKey(sealed), [(messages.ImportRandomKey(corrupt(sealed)), errors.SealError)]
 
 
+def prepare_summary(_domain):
+    shredded = ShreddedKey().rotate()
+    record, claims = shredded.record, bytes(32)
+
+    def sign(operator, signing_key):
+        content = erasure_summary.build_request_content(record.head, claims)
+        signature = signing_key.sign(erasure_summary.REQUEST_NAMESPACE, content)
+        return messages.SignErasureSummary(record.head, record.tokens, operator, signature, claims)
+
+    request, refused = vary_signer(shredded.domain, sign)
+    other_claims = replace(request, claims_digest=sha256(b"other"))
+    return shredded.domain.hosts[0], request, [*refused, (other_claims, errors.SignatureError)]
+
+
 def prepare_receipt(_domain):
     shredded = ShreddedKey().rotate()
     domain = shredded.domain
@@ -221,6 +236,7 @@ CASES = {
     messages.SkipToCheckpoint: prepare_skipping,
     messages.ReleaseSuccessor: prepare_abandonment,
     messages.SignGenesis: lambda _: prepare_genesis(messages.SignGenesis),
+    messages.SignErasureSummary: prepare_summary,
     messages.SignReceipt: prepare_receipt,
     messages.UndeleteKey: prepare_undeletion,
 }

@@ -10,6 +10,7 @@ import msgspec
 from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
 from keystead.core.domain import change_preview, rule_syntax, succession
 from keystead.core.domain.state import DomainState
+from keystead.core.keys.erasure_summary import compute_statement_fingerprint
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.errors import PeerUnavailable, UnreachableError
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
@@ -18,6 +19,7 @@ from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import create_table, format_elapsed, style_text
 from keystead.output.printing import create_console
+from keystead.primitives.digest import format_fingerprint
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 
@@ -87,6 +89,8 @@ class DomainStateReport(msgspec.Struct, frozen=True):
     """Warnings about failures from which the domain could not recover."""
     explanations: dict[str, tuple[str, ...]] = {}
     """What the terms in ``state`` mean, by section title."""
+    statement_fingerprint: str = ""
+    """The value against which customers verify erasure statements."""
 
 
 class DomainHistoryEntry(msgspec.Struct, frozen=True):
@@ -108,13 +112,17 @@ def build_state_report(state: DomainState, token: bytes) -> DomainStateReport:
     warnings = (*change_preview.list_state_warnings(state), *change_preview.list_lockout_warnings(state))
     sections = change_preview.describe_state(state)
     explanations = {title: change_preview.explain_terms(set(lines), state) for title, lines in sections.items()}
-    return DomainStateReport(state.domain.hex(), state.version, token.hex(), sections, warnings, explanations)
+    fingerprint = format_fingerprint(compute_statement_fingerprint(state))
+    return DomainStateReport(
+        state.domain.hex(), state.version, token.hex(), sections, warnings, explanations, fingerprint
+    )
 
 
 def print_state(report: DomainStateReport) -> None:
     """Print the state in human-readable form."""
     console = create_console()
     console.print(f"domain {report.domain}, version {report.version}")
+    console.print(f"statement fingerprint {report.statement_fingerprint}")
     for title, lines in report.state.items():
         if lines:
             console.print()

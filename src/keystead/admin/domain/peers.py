@@ -95,9 +95,9 @@ class LocalServicesClient:
         return self._call(address, messages.AttestDestruction(), messages.SealingKeysDestroyedResponse).attestation
 
     def request_receipt_signature(
-        self, address: str, request: messages.SignReceipt
+        self, address: str, request: messages.SignReceipt | messages.SignErasureSummary
     ) -> messages.ShreddingReceiptResponse:
-        """Request a module's signature on a receipt, the statement that a key was destroyed."""
+        """Request a module's signature on the receipt for a destroyed key, or on its summary."""
         return self._call(address, request, messages.ShreddingReceiptResponse)
 
     def find_damage_in_key_record(self, key: str) -> change_request.DamagedKey:

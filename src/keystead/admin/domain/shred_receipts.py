@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import chdir, suppress
-from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
@@ -13,16 +12,19 @@ from keystead import errors
 from keystead.admin.common.key_names import resolve_key_id
 from keystead.admin.domain import documents, files, signing
 from keystead.admin.domain.peers import LocalServicesClient
+from keystead.client import receipts as client_receipts
 from keystead.client.key_names import ALIAS_PREFIX, expand_key_name
 from keystead.client.receipts import ReceiptReport, RecordCheck, build_report, is_statement_file, verify_statement_file
-from keystead.core.domain import lineage
+from keystead.core.domain import genesis, lineage
 from keystead.core.domain.state import DomainState, Member, derive_operator_id
 from keystead.core.keys import erasure_statement as statements
 from keystead.core.keys import receipt as receipts
+from keystead.core.keys import short_statement
+from keystead.core.keys.erasure_summary import SUMMARY_CODEC
 from keystead.core.keys.erasure_text import Claims
 from keystead.core.keys.receipt import ShreddingReceiptBody, SignatureOnShreddingReceipt
 from keystead.core.keys.record import KeyRecord
-from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
+from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignErasureSummary, SignReceipt
 from keystead.host.data_directory import KEPT_RECEIPTS_DIRECTORY, locate_repository, read_host_installations
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_names import COORDINATOR_SERVICE
@@ -56,6 +58,18 @@ _UNCOVERED_COPIES = (
 )
 RecordReader: TypeAlias = Callable[[KeyId], KeyRecord]
 ClaimsFinder: TypeAlias = Callable[[Path, Path | None, ShreddingReceiptBody, DomainDirectory], Claims]
+
+
+class VerifiedReceipt(msgspec.Struct, frozen=True):
+    """A receipt that holds for a domain, and that its key's record does not contradict."""
+
+    file: Path
+    encoded: bytes
+    body: ShreddingReceiptBody
+    source: documents.DomainDocumentLocation
+    """Of the key's region."""
+    domain: DomainDirectory
+    report: ReceiptReport
 
 
 def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
@@ -100,7 +114,7 @@ def sign_receipt(
     record = asyncio.run(_read_key_record(key_id))
     signature = operator.sign(receipts.RECEIPT_REQUEST_NAMESPACE, sha256(record.head))
     request = SignReceipt(record.head, record.tokens, derive_operator_id(operator.public_key), signature)
-    return _combine_responses(_collect_signatures(state, request, LocalServicesClient(Path())))
+    return _combine_responses(collect_signatures(state, request, LocalServicesClient(Path())))
 
 
 def keep_receipt(key_id: KeyId, encoded: bytes) -> None:
@@ -152,9 +166,21 @@ def verify_receipt(
 ) -> int:
     """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it.
 
-    ``statement`` names a new file for a customer, with these notes and the dates from ``find_claims``.
+    ``statement`` names a new file of format 2, with these notes and the dates from ``find_claims``.
     ``fetch_record`` is for a data directory that does not lead to the database.
     """
+    verified = read_verified_receipt(source, receipt, fetch_record)
+    if statement is not None:
+        data = verified.source.data if source.directory is None else None
+        claims = find_claims(receipt, data, verified.body, verified.domain)
+        files.write_new_file(statement, build_statement(verified.encoded, verified.domain, notes, claims))
+    return _print_report(verified.report, statement, as_json=as_json)
+
+
+def read_verified_receipt(
+    source: documents.DomainDocumentLocation, receipt: Path, fetch_record: RecordReader | None
+) -> VerifiedReceipt:
+    """Verify a receipt, or the one in a statement of format 1 or 2; raises OperatorError."""
     if source.directory is None and source.domain is not None:
         source = _select_region(source, source.domain.lower())
     domain = documents.read_domain(source)
@@ -170,25 +196,55 @@ def verify_receipt(
         if isinstance(refusal, errors.ReceiptRefused):
             advice += ". If that region was restored, the key may work again: ask for its erasure and a new receipt"
         raise errors.ForbiddenError(f"{receipt} is not a valid receipt: {refusal}", advice) from None
-    key_record = _check_key_record(source, body, domain.state, fetch_record or partial(read_key_record, source.data))
-    # A replica may be created again under its ID, which leaves the receipt for the earlier one true.
-    if key_record.result == "has_material" and not body.key_id.startswith("mrk-"):
-        raise errors.ForbiddenError(
-            f"{receipt} does not hold for this installation: key {body.key_id} has key material again, "
-            "as after a restore",
-            f"have its owner shred the key, move the receipt away, and run {format_command('shred', 'finish')}",
-        )
+    covered = {material.token for material in body.materials}
+    key_record = _check_key_record(source, KeyId(body.key_id), covered, domain.state, fetch_record)
+    _require_no_material(receipt, body.key_id, key_record)
     state_of_signers = receipts.find_state_of_signers(body, _collect_states(body, domain))
     report = build_report(body, domain.state, state_of_signers or domain.state)
-    report = msgspec.structs.replace(report, key_record=key_record)
-    if statement is not None:
-        data = source.data if source.directory is None else None
-        claims = find_claims(receipt, data, body, domain)
-        files.write_new_file(statement, build_statement(encoded, domain, notes, claims))
-    return _print_report(report, statement, as_json=as_json)
+    return VerifiedReceipt(
+        receipt, encoded, body, source, domain, msgspec.structs.replace(report, key_record=key_record)
+    )
+
+
+def verify_short_statement(
+    source: documents.DomainDocumentLocation, file: Path, fetch_record: RecordReader | None, *, as_json: bool
+) -> int:
+    """Verify a statement of format 3 against the fingerprints that the domain has had, and check its key's record."""
+    with client_receipts.explain_refusal(file):
+        content = client_receipts.read_statement(file)
+        claimed = SUMMARY_CODEC.decode(short_statement.decode_proof(content).summary)
+        if source.directory is None:
+            source = _select_region(source, (source.domain or claimed.domain.hex()).lower())
+        domain = documents.read_domain(source)
+        fingerprints: dict[int, bytes] = {}
+        statements.record_fingerprint(fingerprints, genesis.verify_genesis_document(domain.genesis))
+        for _, successor in domain.iter_verified_tokens():
+            statements.record_fingerprint(fingerprints, successor.state)
+        statement = short_statement.verify_statement(content, fingerprints.values())
+    key_record = _check_key_record(source, KeyId(claimed.key_id), None, domain.state, fetch_record)
+    _require_no_material(file, claimed.key_id, key_record)
+    status = client_receipts.print_short_statement(statement, key_record, as_json=as_json)
+    print_message(_describe_key_record(key_record))
+    if claimed.fingerprint != fingerprints[max(fingerprints)]:
+        print_message("warning: the active modules have changed since; in case of doubt, write a new statement")
+    return status
+
+
+def _require_no_material(file: Path, key_id: str, key_record: RecordCheck) -> None:
+    # A replica may be created again under its ID, which leaves the receipt for the earlier one true.
+    if key_record.result == "has_material" and not key_id.startswith("mrk-"):
+        raise errors.ForbiddenError(
+            f"{file} does not hold for this installation: key {key_id} has key material again, as after a restore",
+            f"have its owner shred the key, move the receipt away, and run {format_command('shred', 'finish')}",
+        )
 
 
 def _read_receipt(path: Path, domain: DomainDirectory) -> bytes:
+    if client_receipts.is_short_statement_file(path):
+        raise errors.UsageError(
+            f"{path} is a statement without a receipt",
+            f"name the key's receipt; {format_command('shred', 'receipt', 'KEY_ID')} writes a new one",
+        )
     if is_statement_file(path):
         return verify_statement_file(path, domain.domain.hex()).receipt
     return files.read_document(path)
@@ -262,19 +318,24 @@ def _select_region(source: documents.DomainDocumentLocation, domain_id: str) -> 
 
 
 def _check_key_record(
-    source: documents.DomainDocumentLocation, body: ShreddingReceiptBody, state: DomainState, read_record: RecordReader
+    source: documents.DomainDocumentLocation,
+    key_id: KeyId,
+    covered: set[bytes] | None,
+    state: DomainState,
+    fetch_record: RecordReader | None,
 ) -> RecordCheck:
+    """``covered`` has the digests of the erased key tokens, if they are known."""
     if source.directory is not None:
         return RecordCheck(reason="only the public documents were given")
     try:
-        record = read_record(KeyId(body.key_id))
+        record = read_key_record(source.data, key_id) if fetch_record is None else fetch_record(key_id)
     except errors.OperatorError as error:
         return RecordCheck(reason=error.problem)
     except OSError as error:
         return RecordCheck(reason=str(error) or "the database does not answer")
     result = receipts.judge_key_record(record, state)
-    uncovered = set(map(sha256, record.tokens.values())) - {material.token for material in body.materials}
-    if result == "no_material" and uncovered and body.key_id.startswith("mrk-"):
+    has_other_tokens = covered is not None and not covered.issuperset(map(sha256, record.tokens.values()))
+    if result == "no_material" and has_other_tokens and key_id.startswith("mrk-"):
         return RecordCheck(reason="the record is of a later replica, which needs a receipt of its own")
     return RecordCheck(result, "the record names an unknown domain key" if result == "not_checked" else "")
 
@@ -299,8 +360,11 @@ async def _read_key_record(key_id: KeyId) -> KeyRecord:
     return record
 
 
-def _collect_signatures(
-    state: DomainState, request: SignReceipt, peers: LocalServicesClient
+def collect_signatures(
+    state: DomainState,
+    request: SignReceipt | SignErasureSummary,
+    peers: LocalServicesClient,
+    label: DomainSeparationLabel = DomainSeparationLabel.SHREDDING_RECEIPT,
 ) -> dict[bytes, ShreddingReceiptResponse]:
     """Return the signature of each active member; raises as ``sign_receipt`` does."""
     signed: dict[bytes, ShreddingReceiptResponse] = {}
@@ -313,7 +377,7 @@ def _collect_signatures(
             raise
         except errors.Refusal as refusal:
             raise _explain_refusal(refusal) from None
-        signed |= {member.id: response for member in state.members if _is_signed_by(member, response)}
+        signed |= {member.id: response for member in state.members if _is_signed_by(member, label, response)}
     missing = [
         member.name for member in state.members if member.id in state.active_member_ids and member.id not in signed
     ]
@@ -330,25 +394,30 @@ def _explain_refusal(refusal: errors.Refusal) -> errors.ForbiddenError:
     )
 
 
-def _is_signed_by(member: Member, response: ShreddingReceiptResponse) -> bool:
+def _is_signed_by(member: Member, label: DomainSeparationLabel, response: ShreddingReceiptResponse) -> bool:
     try:
-        verify(member.identity, DomainSeparationLabel.SHREDDING_RECEIPT, response.body, response.signature)
+        verify(member.identity, label, response.body, response.signature)
     except errors.SignatureError:
         return False
     return True
 
 
-def _combine_responses(
-    responses: dict[bytes, ShreddingReceiptResponse],
-) -> tuple[bytes, list[SignatureOnShreddingReceipt]]:
-    """Return the receipt body that all members signed, and their signatures; raises if they signed different ones."""
+def require_same_body(responses: dict[bytes, ShreddingReceiptResponse]) -> bytes:
+    """Return what all members have signed; raises ForbiddenError if they have signed different things."""
     bodies = {response.body for response in responses.values()}
     if len(bodies) != 1:
         raise errors.ForbiddenError(
             "the members have different versions of the domain",
             f"wait until {format_command('domain', 'status')} shows no change in progress, then try again",
         )
-    body = bodies.pop()
+    return bodies.pop()
+
+
+def _combine_responses(
+    responses: dict[bytes, ShreddingReceiptResponse],
+) -> tuple[bytes, list[SignatureOnShreddingReceipt]]:
+    """Return the receipt body that all members signed, and their signatures; raises ForbiddenError."""
+    body = require_same_body(responses)
     try:
         receipts.decode_receipt_body(body)
     except errors.FormatError:

@@ -17,6 +17,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.domain.other_regions import warn_of_other_regions
 from keystead.admin.domain.peers import derive_domain_mark
 from keystead.admin.domain.requests import RequestOptions, write_request
+from keystead.admin.domain.statement_fingerprint import describe_new_fingerprint
 from keystead.admin.recovery import following
 from keystead.admin.recovery.current_backup import require_current_backup
 from keystead.admin.recovery.member import (
@@ -363,6 +364,7 @@ def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, 
         _check_member_can_recover(member, domain, data, yes=medium.yes)
         following.follow_domain(member, domain, request, yes=medium.yes)
         # A rejected request must leave the list alone, and a repetition after the publication could not write it.
+        before = domain.state
         version = member.apply_approved_change(request, documents, switch_to_new_modules)
     if as_json:
         print_json({"installed": version, "modules": names})
@@ -371,6 +373,8 @@ def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, 
     else:
         print_lines(f"version {version} is installed at the recovery member, and new modules cannot join yet")
     if names:
+        for remark in describe_new_fingerprint(before, read_domain(DomainDocumentLocation(data=data)).state):
+            print_message(remark.text)
         warn_of_other_regions(data, "this recovered only one region; repeat it for each whose modules are lost")
         print_message(
             f"next: {format_start_command(data)}",

@@ -85,6 +85,11 @@ class FullBackups:
             )
 
     @property
+    def entries(self) -> tuple[BackupEntry, ...]:
+        """The backups in the catalog, oldest first."""
+        return () if self._catalog is None else self._catalog.entries
+
+    @property
     def is_last_backup_proved(self) -> bool:
         """Whether the last backup has opened its keys with its own root secrets."""
         return self._catalog is not None and any(entry.proof is Proof.PROVED for entry in self._catalog.entries[-1:])

@@ -165,7 +165,9 @@ class ContinuousBackup:
         if self._is_database_shared and shipper is not None and self._full_backups is not None:
             with suppress(KeysteadError):  # the other hosts notice an old report
                 recipients = self._full_backups.list_working_recipients(shipper)
-                await shipper.publish_report(recipients, is_proved=self._full_backups.is_last_backup_proved)
+                await shipper.publish_report(
+                    recipients, is_proved=self._full_backups.is_last_backup_proved, backups=self._full_backups.entries
+                )
 
     async def _publish_failure(self, failure: BackupFailure | None) -> None:
         """Store the outcome of a round where commands can read it."""

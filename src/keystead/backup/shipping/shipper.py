@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -25,6 +25,7 @@ from keystead.backup.target.targets import (
     format_segment_name,
     is_lack_of_space,
 )
+from keystead.core.backup.catalog import BackupEntry
 from keystead.core.backup.segments import (
     EMPTY_JOURNAL_CHECKPOINT,
     NULL_SEGMENT_REFERENCE,
@@ -199,11 +200,14 @@ class JournalShipper:
             self.needs_space = is_lack_of_space(error)
             raise
 
-    async def publish_report(self, recipients: tuple[str, ...], *, is_proved: bool = False) -> None:
+    async def publish_report(
+        self, recipients: tuple[str, ...], *, is_proved: bool = False, backups: Sequence[BackupEntry] = ()
+    ) -> None:
         """Tell the other hosts how far the stream has got, and which keys restore it; raises RepositoryError."""
         # Otherwise the database may have lost what the last segment has.
         if not self._is_synchronized:
             return
+        own = [entry for entry in backups if entry.stream_id == self._progress.stream_id]
         report = StreamReport(
             stream_id=self._progress.stream_id,
             host=self._context.host,
@@ -212,6 +216,8 @@ class JournalShipper:
             target=self.settings.target,
             recipients=() if self.was_rolled_back else recipients,
             is_proved=is_proved,
+            oldest_backup=min((entry.path for entry in own), default=""),
+            oldest_domain_version=min((entry.domain_version for entry in own), default=0),
         )
         if report != self._published:
             await write_stream_report(self._context.database, report)

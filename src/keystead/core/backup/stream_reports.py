@@ -1,6 +1,6 @@
 """Reports about backups, which the hosts of one database exchange. No setting is ever taken from them."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -24,6 +24,30 @@ class StreamReport(msgspec.Struct, frozen=True, kw_only=True):
     """The fingerprints of the recovery keys that restore the stream; none while its backups fail."""
     is_proved: bool = False
     """Whether the last full backup opened its keys with its own root secrets. Version 0.11 omits and ignores this."""
+    oldest_backup: str = ""
+    """The path of the host's oldest full backup. Version 0.12 omits and ignores this and the next field."""
+    oldest_domain_version: int = 0
+    """The lowest domain version among the host's full backups."""
+
+
+def is_known_to_follow(path: str, reports: Sequence[StreamReport], domain_version: int) -> bool:
+    """Whether a host has reported that the full backup with this path in its target has at least this version."""
+    return any(
+        report.oldest_domain_version >= domain_version
+        and path.startswith(f"{report.stream_id}/")
+        and report.oldest_backup.startswith(f"{report.stream_id}/")
+        and path >= report.oldest_backup  # names sort by age
+        for report in reports
+    )
+
+
+def find_unlisted_streams(
+    reports: Sequence[StreamReport], listed: Collection[str], targets: Iterable[str], now: int
+) -> list[StreamReport]:
+    """Return the reports whose directories were not in these targets, unless a former host's was deleted there."""
+    known, current = {target.rstrip("/") for target in targets}, list_current_reports(reports, now)
+    missing = [report for report in reports if report.stream_id not in listed]
+    return [report for report in missing if report in current or report.target.rstrip("/") not in known]
 
 
 def list_hosts_with_proved_backups(reports: Sequence[StreamReport], now: int) -> list[str]:

@@ -1,9 +1,12 @@
-"""A text for customers, with the receipt and the domain tokens that prove it (``spec/erasure-statement.md``)."""
+"""Erasure statements of formats 1 and 2, with a receipt and the domain's history (``spec/erasure-statement.md``).
+
+Format 3, in ``short_statement``, shares the layout of the file.
+"""
 
 import re
 from base64 import b64decode, encodebytes
 from codecs import BOM_UTF8
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Annotated, Final, NamedTuple
 
@@ -18,12 +21,13 @@ from keystead.core.domain.state import DomainState
 from keystead.core.encoding import StrictCodec
 from keystead.core.keys import erasure_text
 from keystead.core.keys import receipt as receipts
+from keystead.core.keys.erasure_summary import compute_statement_fingerprint
 
 MAX_STATEMENT_BYTES: Final = 384 * 1024 * 1024
 """Holds the largest history that a backup does, in Base64."""
 MAX_NOTES: Final = 10
 MAX_NOTE_CHARACTERS: Final = 100
-_TITLE: Final = b"Keystead erasure statement, format "
+TITLE: Final = b"Keystead erasure statement, format "
 _PROOF_START: Final = b"\n-----BEGIN KEYSTEAD ERASURE PROOF-----\n"
 _PROOF_END: Final = b"-----END KEYSTEAD ERASURE PROOF-----\n"
 # A fixed list, because str.isprintable changes with the version of Python.
@@ -66,6 +70,8 @@ class VerifiedStatement(msgspec.Struct, frozen=True):
     notes: tuple[str, ...]
     claims: erasure_text.Claims | None
     """None in format 1."""
+    fingerprints: Mapping[int, bytes]
+    """The statement fingerprints of the history, by the version from which each holds."""
 
 
 class _Format(NamedTuple):
@@ -75,16 +81,16 @@ class _Format(NamedTuple):
 
 
 _FORMAT_1: Final = _Format(
-    _TITLE + b"1\n", StrictCodec(ErasureProof, "the proof of an erasure"), erasure_text.INSTRUCTIONS_OF_FORMAT_1
+    TITLE + b"1\n", StrictCodec(ErasureProof, "the proof of an erasure"), erasure_text.INSTRUCTIONS_OF_FORMAT_1
 )
 _FORMAT_2: Final = _Format(
-    _TITLE + b"2\n", StrictCodec(ProofWithClaims, "the proof of an erasure"), erasure_text.INSTRUCTIONS_OF_FORMAT_2
+    TITLE + b"2\n", StrictCodec(ProofWithClaims, "the proof of an erasure"), erasure_text.INSTRUCTIONS_OF_FORMAT_2
 )
 
 
 def is_statement(content: bytes) -> bool:
     """Return whether a file is meant as a statement, of any format and even if it was edited."""
-    return _TITLE in content or _PROOF_START.strip() in content
+    return TITLE in content or _PROOF_START.strip() in content
 
 
 def are_valid_notes(notes: Sequence[str]) -> bool:
@@ -95,15 +101,45 @@ def are_valid_notes(notes: Sequence[str]) -> bool:
 
 def encode_statement(proof: ErasureProof, statement: VerifiedStatement) -> bytes:
     """Return the file for a proof, and for what ``verify_proof`` has found in it."""
-    text = "".join(f"\n{line}" for line in format_statement(statement)) + "\n"
     first_line, codec, instructions = _FORMAT_2 if isinstance(proof, ProofWithClaims) else _FORMAT_1
-    armored = encodebytes(codec.encode(proof))
-    return b"".join((first_line, text.encode(), instructions.encode(), _PROOF_START, armored, _PROOF_END))
+    return join_parts(first_line, format_statement(statement), instructions, codec.encode(proof))
+
+
+def join_parts(first_line: bytes, lines: Iterable[str], instructions: str, proof: bytes) -> bytes:
+    """Return a file of any format."""
+    text = "".join(f"\n{line}" for line in lines) + "\n"
+    return b"".join((first_line, text.encode(), instructions.encode(), _PROOF_START, encodebytes(proof), _PROOF_END))
+
+
+def undo_changes_of_mail(content: bytes) -> bytes:
+    """Return a file without a byte order mark, carriage returns, and white space at its end."""
+    return content.removeprefix(BOM_UTF8).replace(b"\r\n", b"\n").rstrip() + b"\n"
+
+
+def decode_armored_proof[T](content: bytes, codec: StrictCodec[T]) -> T:
+    """Return the proof at the end of a file of any format; raises FormatError."""
+    armored = content.partition(_PROOF_START)[2].partition(_PROOF_END)[0]
+    try:
+        return codec.decode(b64decode(armored))
+    except ValueError, errors.FormatError:
+        raise errors.FormatError("its proof is damaged or incomplete") from None
+
+
+def read_claimed_domain(content: bytes) -> bytes:
+    """Return the ID of the domain from which a file claims to be; raises Refusal."""
+    return genesis.verify_genesis_document(_decode_proof(undo_changes_of_mail(content)).genesis).domain
+
+
+def record_fingerprint(fingerprints: dict[int, bytes], state: DomainState) -> None:
+    """Add the statement fingerprint of a state, if it differs from that of the state before."""
+    fingerprint = compute_statement_fingerprint(state)
+    if fingerprint != next(reversed(fingerprints.values()), None):
+        fingerprints[state.version] = fingerprint
 
 
 def verify_statement(content: bytes, domain: bytes) -> VerifiedStatement:
     """Verify a file for a domain ID that does not come from the file; raises Refusal."""
-    content = content.removeprefix(BOM_UTF8).replace(b"\r\n", b"\n").rstrip() + b"\n"
+    content = undo_changes_of_mail(content)
     proof = _decode_proof(content)
     statement = verify_proof(proof, domain)
     # Stops anyone from putting other words around a valid proof.
@@ -116,11 +152,7 @@ def _decode_proof(content: bytes) -> ErasureProof:
     codec = next((known.codec for known in (_FORMAT_1, _FORMAT_2) if content.startswith(known.first_line)), None)
     if codec is None:
         raise errors.FormatError("its first line has been edited, or names a format that needs a newer Keystead")
-    armored = content.partition(_PROOF_START)[2].partition(_PROOF_END)[0]
-    try:
-        proof = codec.decode(b64decode(armored))
-    except ValueError, errors.FormatError:
-        raise errors.FormatError("its proof is damaged or incomplete") from None
+    proof = decode_armored_proof(content, codec)
     if not are_valid_notes(proof.notes):
         raise errors.FormatError("a note is too long, or has a control character")
     return proof
@@ -134,10 +166,12 @@ def verify_proof(proof: ErasureProof, domain: bytes) -> VerifiedStatement:
         raise errors.NotPinned("it is from another domain than the one with that ID")
     claimed = receipts.decode_receipt_body(receipts.RECEIPT_CODEC.decode(proof.receipt).body)
     state_hash, states = state.domain, {}
+    fingerprints = {state.version: compute_statement_fingerprint(state)}
     for entry in proof.tokens:
         predecessor, successor = checkpoints.verify_later_token(state, state_hash, entry.token, entry.base)
         require_promises_to_install_domain_token(predecessor, successor.body.predecessor, successor, entry.promises)
         state, state_hash = successor.state, successor.hash
+        record_fingerprint(fingerprints, state)
         if state.version <= claimed.version:  # the last of these has the signers; all would fill the memory
             states = {state_hash: state}
     states[state_hash] = state
@@ -147,7 +181,7 @@ def verify_proof(proof: ErasureProof, domain: bytes) -> VerifiedStatement:
     # Stops a date of completion under the words "NOT complete", or before the signed beginning.
     if claims is not None and not _are_possible_claims(claims, body):
         raise errors.ReceiptRefused("the dates that it claims contradict its receipt")
-    return VerifiedStatement(proof.receipt, body, state_of_signers, state, proof.notes, claims)
+    return VerifiedStatement(proof.receipt, body, state_of_signers, state, proof.notes, claims, fingerprints)
 
 
 def _are_possible_claims(claims: erasure_text.Claims, body: receipts.ShreddingReceiptBody) -> bool:
@@ -164,21 +198,30 @@ def format_statement(statement: VerifiedStatement) -> list[str]:
         lines = erasure_text.iter_lines_of_format_1(facts, statement.notes)
     else:
         lines = erasure_text.iter_lines_of_format_2(facts, statement.notes, statement.claims)
+    return replace_control_characters(lines)
+
+
+def replace_control_characters(lines: Iterable[str]) -> list[str]:
+    """Keep a signed name from adding a line, or from changing how others are shown."""
     return [_CONTROL_PATTERN.sub("?", line) for line in lines]
+
+
+def format_time_of_marking(marked: int) -> str:
+    """Return a signed time in ISO 8601; raises FormatError."""
+    try:
+        return (datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=marked)).isoformat(timespec="seconds")
+    except OverflowError:
+        raise errors.FormatError("its receipt has an invalid time") from None
 
 
 def _collect_facts(statement: VerifiedStatement) -> erasure_text.Facts:
     body, then, newest = statement.body, statement.state_of_signers, statement.newest_state
-    try:
-        marked = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=body.marked)
-    except OverflowError:
-        raise errors.FormatError("its receipt has an invalid time") from None
     names: dict[bytes, str] = {member.id: member.name for member in then.members}
     outstanding = {names.get(holder.module, holder.module.hex()) for holder in body.sealing_keys_that_may_still_exist}
     signers = [member for member in then.members if member.id in then.active_member_ids]
     return erasure_text.Facts(
         key=f"arn:aws:kms:{body.region}:{body.account}:key/{body.key_id}",
-        marked=marked.isoformat(timespec="seconds"),
+        marked=format_time_of_marking(body.marked),
         outstanding=sorted(outstanding),
         given_up_region=body.given_up,
         signers=sorted(signer.name for signer in signers),

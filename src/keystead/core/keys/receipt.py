@@ -125,8 +125,8 @@ RECEIPT_CODEC: Final[DocumentCodec[KeyShreddingReceipt]] = DocumentCodec(
 )
 
 
-def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState, token: bytes) -> bytes:
-    """Return the encoded, unsigned body of a receipt that certifies the destruction of this key.
+def build_receipt_body(key: VerifiedKeyRecord, state: DomainState, token: bytes) -> ShreddingReceiptBody:
+    """Return the body of a receipt that certifies the destruction of this key.
 
     Raises RecordError if the record lacks the encrypted material of a key version. Raises NotShredded if:
 
@@ -145,7 +145,7 @@ def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState,
             f"the primary key in {progress.awaited_region} has not acknowledged that this key was shredded, "
             "and may still send its material"
         )
-    body = ShreddingReceiptBody(
+    return ShreddingReceiptBody(
         domain=state.domain,
         version=state.version,
         token=token,
@@ -166,6 +166,10 @@ def build_unsigned_shredding_receipt(key: VerifiedKeyRecord, state: DomainState,
         holders=progress.holders,
         given_up=progress.given_up_region or "",
     )
+
+
+def encode_receipt_body(body: ShreddingReceiptBody, state: DomainState) -> bytes:
+    """Return the bytes that members sign, for a body that was built from this state."""
     if state.parameters.has_bounded_history:
         return BOUNDED_RECEIPT_BODY_CODEC.encode(_build_bounded_body(body, state))
     return RECEIPT_BODY_CODEC.encode(body)

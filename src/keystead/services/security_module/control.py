@@ -23,6 +23,7 @@ from keystead.services.security_module.module import SecurityModule
 
 _KEY_RECORD_MESSAGES: Final = (
     messages.SignReceipt,
+    messages.SignErasureSummary,
     messages.AttestDue,
     messages.EndDue,
     messages.RotateDue,
@@ -274,6 +275,7 @@ _HANDLERS: Final[Mapping[type[Request], Callable[[SecurityModule, Any, int], Res
     messages.MakeOffer: _propose_new_sealing_key,
     messages.AttestDestruction: _attest_that_old_keys_are_destroyed,
     messages.SignReceipt: _sign_key_shredding_receipt,
+    messages.SignErasureSummary: key_maintenance.sign_erasure_summary,
     messages.AttestDue: _attest_that_keys_may_be_destroyed,
     messages.EndDue: _delete_key_or_expired_material,
     messages.FindWaitingPeriod: _find_waiting_period,

@@ -12,9 +12,15 @@ from collections.abc import Iterable
 from typing import Final
 
 from keystead.core.key_stores.store import get_kms_key_state_for_key_store
-from keystead.core.keys import scheduled_deletion
+from keystead.core.keys import erasure_summary, scheduled_deletion
 from keystead.core.keys.destruction import Destruction, find_destruction
-from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE, build_unsigned_shredding_receipt, sign_receipt_body
+from keystead.core.keys.receipt import (
+    RECEIPT_REQUEST_NAMESPACE,
+    ShreddingReceiptBody,
+    build_receipt_body,
+    encode_receipt_body,
+    sign_receipt_body,
+)
 from keystead.core.keys.record import KeyRecord, KeyTransaction, apply_key_change
 from keystead.core.keys.schedule import KeySchedule, build_schedule
 from keystead.core.keys.versions import rotate_due_key as next_version
@@ -24,6 +30,7 @@ from keystead.core.replication import applying as replication
 from keystead.errors import EndNotDue, RecordError, RotationNotDue
 from keystead.identifiers import OperatorId
 from keystead.primitives.digest import sha256
+from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import verify_sshsig
 from keystead.services.security_module.module import SecurityModule
 
@@ -119,18 +126,39 @@ def sign_shredding_receipt(module: SecurityModule, request: messages.SignReceipt
         NotShredded: the key is not marked for shredding, or an old copy of this module's state file might still be
             decryptable. The key could be recovered from such a copy.
     """
-    current, identity = module.membership.installed_domain, module.identity
+    identity = module.identity
+    body = _build_requested_receipt(module, request, RECEIPT_REQUEST_NAMESPACE, sha256(request.head))
+    encoded = encode_receipt_body(body, module.membership.installed_domain.state)
+    signature = sign_receipt_body(encoded, identity.id, identity.signing).signature
+    return messages.ShreddingReceiptResponse(encoded, signature)
+
+
+def sign_erasure_summary(
+    module: SecurityModule, request: messages.SignErasureSummary, _now: int
+) -> messages.ShreddingReceiptResponse:
+    """Return the signed verdict of the receipt that this module would sign now; raises as that function does."""
+    content = erasure_summary.build_request_content(request.head, request.claims_digest)
+    body = _build_requested_receipt(module, request, erasure_summary.REQUEST_NAMESPACE, content)
+    summary = erasure_summary.summarize_receipt(body, module.membership.installed_domain.state, request.claims_digest)
+    encoded = erasure_summary.SUMMARY_CODEC.encode(summary)
+    signature = module.identity.signing.sign(DomainSeparationLabel.ERASURE_SUMMARY, encoded)
+    return messages.ShreddingReceiptResponse(encoded, signature)
+
+
+def _build_requested_receipt(
+    module: SecurityModule, request: messages.SignReceipt | messages.SignErasureSummary, namespace: str, signed: bytes
+) -> ShreddingReceiptBody:
+    current = module.membership.installed_domain
     # Control messages are not authenticated, so this stops anyone who can merely connect from getting receipts.
     operator = current.state.require_approver_or_submitter(OperatorId(request.operator), "the caller")
-    verify_sshsig(operator.public_key, RECEIPT_REQUEST_NAMESPACE, sha256(request.head), request.signature)
+    verify_sshsig(operator.public_key, namespace, signed, request.signature)
     # A receipt must not claim destruction while another module still holds a root secret that decrypts an old copy of
     # this module's file.
     module.check_old_root_secrets_are_erased()
     key = module.vault.open_record(KeyRecord(request.head, request.tokens, {}))
     # The record must be the newest one: a deleted replica key may have been created again since.
     module.executor.reject_outdated_key_record(key.metadata, module.clock.now())
-    body = build_unsigned_shredding_receipt(key, current.state, current.hash)
-    return messages.ShreddingReceiptResponse(body, sign_receipt_body(body, identity.id, identity.signing).signature)
+    return build_receipt_body(key, current.state, current.hash)
 
 
 def report_key_states_to_key_store(

@@ -79,7 +79,7 @@ def request_module_signature(story: ShreddedKey, host: int) -> ShreddingReceiptR
 def gather_module_signatures(story: ShreddedKey, answers: Answers) -> dict[bytes, ShreddingReceiptResponse]:
     """Gather the signatures of these modules."""
     question = SignReceipt(b"", {}, story.domain.operators["officer"].id, b"")
-    return receipts._collect_signatures(story.domain.state, question, FakePeers(answers))  # noqa: SLF001 - what decides
+    return receipts.collect_signatures(story.domain.state, question, FakePeers(answers))
 
 
 def test_a_non_member_does_not_invalidate_a_receipt(shredded_key: ShreddedKey) -> None:

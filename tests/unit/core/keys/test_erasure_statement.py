@@ -15,11 +15,12 @@ from keystead.core.domain.domain_token import decode_body, hash_token
 from keystead.core.domain.genesis import verify_genesis_document
 from keystead.core.domain.promise import PROMISE_CODEC, sign_promise_to_install_domain_token
 from keystead.core.keys import erasure_statement as statements
+from keystead.core.keys.erasure_summary import compute_statement_fingerprint
 from keystead.core.keys.erasure_text import Claims
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import DomainDirectory
-from keystead.primitives.digest import sha256
+from keystead.primitives.digest import format_fingerprint, sha256
 from tests.simulators.bounded_domain import SWITCH, BoundedDomain
 
 FIXTURE = json.loads((Path(__file__).parents[4] / "tools/history_fixture.json").read_text())
@@ -78,7 +79,7 @@ def test_format_2_marks_each_date_that_no_module_has_signed(directory, tmp_path,
     assert claims == {"completed_by": "2070-01-01", "backups_kept_until": "2070-01-15"}
 
 
-@pytest.mark.parametrize(("old", "new"), [(b"format 2", b"format 1"), (b"format 2", b"format 3"), (b"-15 ", b"-02 ")])
+@pytest.mark.parametrize(("old", "new"), [(b"format 2", b"format 1"), (b"format 2", b"format 4"), (b"-15 ", b"-02 ")])
 def test_an_edited_statement_of_format_2_is_refused(directory, old, new):
     content = build_format_2(directory, Claims(LATE_DAY, LATE_DAY + 14))
     with pytest.raises(errors.Refusal):
@@ -114,6 +115,30 @@ def test_the_command_for_signatures_names_the_one_for_statements(content, tmp_pa
     assert run_cli(["verify", str(tmp_path / "file"), *options]) != ExitStatus.DONE
     advice = capsys.readouterr().err.rpartition(": keystead ")[2].split()
     assert run_cli([DOMAIN.hex() if word == "ID" else word for word in advice]) == ExitStatus.DONE
+
+
+def test_the_history_ties_the_fingerprint_to_the_domain_id(tmp_path, capsys):
+    domain = BoundedDomain(modules=1).shred_new_key().rotate()
+    first = format_fingerprint(compute_statement_fingerprint(domain.state))
+    domain.add()
+    second, version = format_fingerprint(compute_statement_fingerprint(domain.state)), domain.state.version
+    (tmp_path / "file").write_bytes(
+        build_statement(domain.rotate(3).make_receipt(), domain.read_directory(), [], Claims())
+    )
+    verify, domain_id = ["shred", "verify", str(tmp_path / "file")], domain.state.domain.hex()
+    assert run_cli([*verify, "--domain", domain_id, "--json"]) == ExitStatus.DONE
+    assert json.loads(capsys.readouterr().out)["statement_fingerprints"] == [
+        {"since_version": 0, "value": first},
+        {"since_version": version, "value": second},
+    ]
+    assert run_cli([*verify, "--fingerprint", first]) == ExitStatus.DONE
+    assert capsys.readouterr().out.endswith(
+        f"From version {version}, the domain has the statement fingerprint {second}\n"
+    )
+    assert (
+        run_cli([*verify, "--fingerprint", format_fingerprint(bytes(32)), "--domain", domain_id]) == ExitStatus.REFUSED
+    )
+    assert run_cli([*verify, "--fingerprint", second, "--domain", "ab" * 32]) == ExitStatus.REFUSED
 
 
 def test_what_mail_programs_change_is_ignored(content):
@@ -206,7 +231,7 @@ def test_the_command_needs_the_right_domain_id_and_never_reveals_it(content, tmp
 def test_a_statement_is_written_and_checked_with_a_domain_directory(directory, content, tmp_path):
     file = tmp_path / "file"
     verify = ["shred", "verify", "--domain-directory", str(directory), "--domain", DOMAIN.hex()]
-    write = [*verify, str(directory / "receipt"), "--statement", str(file), "--note"]
+    write = [*verify, str(directory / "receipt"), "--statement", str(file), "--format", "2", "--note"]
     assert run_cli([*write, "two\nlines"]) == ExitStatus.USAGE
     assert run_cli([*write, "Acme"]) == ExitStatus.DONE
     assert run_cli([*write, "Other"]) == ExitStatus.REFUSED

@@ -14,6 +14,7 @@ from keystead.core.protocols.module_session.messages import (
     ReportBoundKeys,
     Request,
     RotateDue,
+    SignErasureSummary,
     SignReceipt,
     WriteReplication,
 )
@@ -37,6 +38,7 @@ def idle_modules() -> tuple[ModuleHost, ModuleHost]:
     "request_",
     [
         SignReceipt(b"head", {}, OperatorId(bytes(16)), b"signature"),
+        SignErasureSummary(b"head", {}, OperatorId(bytes(16)), b"signature", bytes(32)),
         AttestDue((b"head",)),
         EndDue(b"head", {}, b"statement"),
         RotateDue((b"head",)),

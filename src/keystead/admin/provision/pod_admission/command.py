@@ -11,8 +11,10 @@ from keystead.admin.cluster.kubectl import Cluster, get_selected_cluster
 from keystead.admin.cluster.mirror import open_mirror
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.domain.statement_fingerprint import describe_new_fingerprint
 from keystead.admin.provision.pod_admission import plan, pod_keys
 from keystead.core.domain import change_request
+from keystead.core.domain.change_preview import compute_domain_state_after_change
 from keystead.core.domain.change_request import DomainChange
 from keystead.core.domain.fingerprints import list_fingerprints_to_compare
 from keystead.core.domain.state import DomainState, Operator
@@ -159,7 +161,8 @@ def _install_changes(
             # On another version, the same list of members could remove a module that the operator has not seen.
             if (domain.state.domain, domain.state.version) != (confirmed.domain, version):
                 raise ForbiddenError("the domain has changed in the meantime", "repeat this command")
-            approved = change_request.APPROVED_REQUEST_CODEC.encode(approval.approve(domain, change))
+            signed = approval.approve(domain, change)
+            approved = change_request.APPROVED_REQUEST_CODEC.encode(signed)
             pod = cluster.find_pod(service_names.COORDINATOR_SERVICE)
             command = ("keystead", "domain", "install", "/dev/stdin")
             cluster.run("exec", "--stdin", pod.name, "--container", pod.role, "--", *command, content=approved)
@@ -167,6 +170,9 @@ def _install_changes(
                 _wait_for_abandonment(data, timeout_seconds)
             else:
                 version += 1
+                after = compute_domain_state_after_change(domain.state, change_request.CODEC.decode(signed.request))
+                for remark in describe_new_fingerprint(domain.state, after):
+                    print_message(remark.text)
 
 
 def _wait_for_abandonment(data: Path, timeout_seconds: int) -> None:

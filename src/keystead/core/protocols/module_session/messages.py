@@ -154,6 +154,17 @@ class SignReceipt(msgspec.Struct, frozen=True, array_like=True, tag=12):
     """The operator's SSHSIG over the SHA-256 of the metadata record."""
 
 
+class SignErasureSummary(msgspec.Struct, frozen=True, array_like=True, tag=62):
+    """Like SignReceipt, for the summary in an erasure statement. Response: ShreddingReceiptResponse. From level 13."""
+
+    head: bytes
+    tokens: dict[int, bytes]
+    operator: encoding.OperatorIdField
+    signature: bytes
+    """The operator's SSHSIG over the SHA-256 of the metadata record, followed by ``claims_digest``."""
+    claims_digest: encoding.Bytes32
+
+
 class AttestDue(msgspec.Struct, frozen=True, array_like=True, tag=13):
     """Asks for signed statements of which keys are due for deletion or expiry by the module's clock.
 
@@ -443,7 +454,7 @@ class SealingKeysDestroyedResponse(msgspec.Struct, frozen=True, array_like=True,
 
 
 class ShreddingReceiptResponse(msgspec.Struct, frozen=True, array_like=True, tag=13):
-    """The body of the receipt for a shredded key, as this module computed it, and the module's signature."""
+    """The body of a shredded key's receipt or summary, as this module computed it, and the module's signature."""
 
     body: bytes
     signature: bytes
@@ -648,6 +659,7 @@ Request: TypeAlias = (
     | MakeOffer
     | AttestDestruction
     | SignReceipt
+    | SignErasureSummary
     | AttestDue
     | EndDue
     | RotateDue

@@ -102,6 +102,7 @@ REQUESTS: list[Request] = [
     MakeOffer(),
     AttestDestruction(),
     SignReceipt(b"head", {1: b"token"}, OperatorId(bytes(16)), b"signature"),
+    messages.SignErasureSummary(b"head", {1: b"token"}, OperatorId(bytes(16)), b"signature", bytes(32)),
     AttestDue((b"head", b"other")),
     EndDue(b"head", {"aliases": b"names"}, b"statement"),
     RotateDue((b"head", b"other")),

@@ -1,0 +1,120 @@
+"""Finds what speaks against an operator's claim that the last copy of an erased key is gone."""
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import chdir
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from keystead import errors
+from keystead.admin.backup.common.time_limit import call_in_time
+from keystead.admin.backup.status.earlier_status import describe_earlier_backups
+from keystead.admin.backup.status.target_status import find_unlisted_copies
+from keystead.backup.state import continuous_files, copy_mark
+from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
+from keystead.backup.target.listing import list_target
+from keystead.backup.target.locations import open_stream, open_target
+from keystead.backup.target.targets import BackupTarget, describe_failure
+from keystead.core.backup.comparison import Comparison, Records, compare_with_target
+from keystead.core.backup.last_backups import BackupSecrets
+from keystead.core.backup.stream_reports import StreamReport, find_unlisted_streams, is_known_to_follow
+from keystead.host.advice import format_command
+from keystead.host.data_directory import locate_repository
+from keystead.host.system import HostClock
+from keystead.persistence.engines.engine import run_on_database
+from keystead.persistence.stores.drill_log import read_backups_by_directory
+from keystead.persistence.stores.stream_reports import read_stream_reports
+
+
+class _Target(NamedTuple):
+    name: str
+    stream_id: str
+    """This host's directory in it."""
+    open_directory: Callable[[str], BackupTarget]
+
+
+def list_possible_copies(data: Path, domain: str, drop_version: int, completed: int) -> list[str]:
+    """Return a line for each backup that may hold a key, and for each place that cannot be checked.
+
+    The key's last domain key was dropped in ``drop_version``, no later than ``completed``. Raises OSError.
+    """
+    try:
+        with chdir(data):  # a database's socket address may be relative to it
+            extra_copies = run_on_database(locate_repository(Path()), read_backups_by_directory)
+            reports = run_on_database(locate_repository(Path()), read_stream_reports)
+    except errors.RepositoryError as error:
+        return [f"the backups are not known, because the database cannot be read: {error}"]
+    lines = [*_check_targets(data, domain, drop_version, reports), *describe_earlier_backups(data)]
+    for remark in find_unlisted_copies(data):
+        lines += [remark.text, *remark.details]
+    for directory, copies in sorted(extra_copies.items()):
+        lines += _check_extra_copies(directory, [copy for copy in copies if copy.taken <= completed])
+    if copy_mark.is_known_copy(data):
+        lines.append(f"{copy_mark.describe_copy(data)}, and the original may have the key")
+    catalog = continuous_files.read_catalog(data)
+    if not (lines or any(extra_copies.values()) or (catalog and catalog.entries)):
+        lines.append("this host has no record of any backup, so it is unknown which copies exist")
+    return lines
+
+
+def _check_targets(data: Path, domain: str, drop_version: int, reports: Sequence[StreamReport]) -> Iterator[str]:
+    """List the present and all former targets now. Only a file that is recorded as later than the drop passes."""
+    catalog = continuous_files.read_catalog(data)
+    entries = () if catalog is None else (*catalog.entries, *catalog.uploads)
+    later = {entry.path for entry in entries if entry.domain_version >= drop_version}
+    if earlier := {entry.path for entry in entries} - later:
+        listing = format_command("backup", "list", data=data)
+        yield f"this host's automatic backups from before the drop: {len(earlier)} (see {listing})"
+    targets, listed_streams = _find_targets(data), set[str]()
+    for target in targets:
+        try:
+            comparison = _list_backups(target, domain)
+        except errors.PeerUnavailable as error:
+            yield f"{target.name}/{target.stream_id} cannot be listed ({error})"
+            continue
+        listed_streams.update(comparison.relations)
+        others = sorted(comparison.files.keys() - later - earlier)
+        if older := [file for file in others if not is_known_to_follow(file, reports, drop_version)]:
+            yield f"backups in {target.name} that may be from before the drop: {len(older)}, such as {older[0]}"
+    for report in find_unlisted_streams(
+        reports, listed_streams, [target.name for target in targets], HostClock().now()
+    ):
+        yield f"the backups of {report.host} in {report.target} cannot be listed from this host"
+
+
+def _find_targets(data: Path) -> list[_Target]:
+    settings = continuous_files.read_state_file(data, SETTINGS_FILE, BackupSettings)
+    targets = {
+        place.target: _Target(place.target, place.stream_id, partial(open_target, place.target, None))
+        for place in continuous_files.read_own_notices(data).places
+    }
+    if settings is not None:
+        targets[settings.target_id] = _Target(settings.target, settings.place.stream_id, partial(open_stream, settings))
+    return list(targets.values())
+
+
+def _list_backups(target: _Target, domain: str) -> Comparison:
+    """Return all backups that may be this domain's; raises PeerUnavailable unless the listing is complete."""
+    records = Records(domain=domain, stream_id=target.stream_id)
+    try:
+        directories, listing_error = call_in_time(list_target, target.open_directory, records, {}, 0)
+    except OSError as error:
+        raise errors.PeerUnavailable(describe_failure(error)) from None
+    except errors.OperatorError:
+        raise errors.PeerUnavailable("this host has no usable settings for it") from None
+    if failures := list(filter(None, [listing_error, *(directory.error for directory in directories.values())])):
+        raise errors.PeerUnavailable(failures[0])
+    return compare_with_target(directories, {}, records)
+
+
+def _check_extra_copies(directory: str, older: Sequence[BackupSecrets]) -> Iterator[str]:
+    if not older:
+        return
+    try:
+        present = call_in_time(os.listdir, directory)
+    except OSError, ValueError, errors.PeerUnavailable:
+        yield f"the directory of the extra copy {Path(directory, older[0].file)} cannot be listed"
+        return
+    if found := [copy.file for copy in older if copy.file in present]:
+        yield f"extra copies that may be from before the drop: {len(found)}, such as {Path(directory, found[0])}"

@@ -1,0 +1,55 @@
+"""``keystead shred verify`` with an installation, or a copy of the domain's documents."""
+
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from keystead import errors
+from keystead.admin.cluster.key_records import fetch_key_record
+from keystead.admin.cluster.kubectl import get_selected_cluster
+from keystead.admin.cluster.pod_directory import Directory, open_pod_directory
+from keystead.admin.domain import files, shred_receipts
+from keystead.admin.domain.documents import DomainDocumentLocation
+from keystead.admin.erasure.statement import build_short_statement
+from keystead.client.receipts import build_short_report
+from keystead.host.exit_status import ExitStatus
+from keystead.host.service_names import COORDINATOR_SERVICE
+from keystead.output.result import Remark, Result
+
+
+def find_record_reader() -> shred_receipts.RecordReader | None:
+    """Return how to read a key's record if the data directory does not lead to the database."""
+    cluster = get_selected_cluster()
+    return None if cluster is None else partial(fetch_key_record, cluster)
+
+
+def write_short_statement(
+    source: DomainDocumentLocation, file: Path, output: Path, notes: tuple[str, ...], *, is_last_copy_gone: bool
+) -> Result:
+    """Verify the receipt in ``file``, and write its statement; raises OperatorError."""
+    if source.directory is not None:
+        raise errors.UsageError(
+            "the modules sign a statement that discloses nothing, and --domain-directory does not lead to them",
+            "run this command on a host, or with --namespace; or add --format 2, which discloses the domain's history",
+        )
+    receipt = shred_receipts.read_verified_receipt(source, file, find_record_reader())
+    with ExitStack() as stack:
+        place: Directory = receipt.source.data
+        if cluster := get_selected_cluster():
+            place = stack.enter_context(open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE)))
+        content, statement = build_short_statement(receipt, place, notes, is_last_copy_gone=is_last_copy_gone)
+    files.write_new_file(output, content)
+    short, is_complete = build_short_report(statement), statement.summary.is_complete
+    # The modules may know by now that an erasure is complete, although its receipt is pending.
+    report = msgspec.structs.asdict(receipt.report) | {"status": short.status}
+    report |= {"statement_fingerprint": short.statement_fingerprint} | ({"outstanding": []} if is_complete else {})
+    remark = Remark(
+        f"wrote {output}: the erasure of {short.key} is {'complete' if is_complete else 'NOT complete'}",
+        [
+            "send it as an attachment; it verifies against this fingerprint, which the customer must get another way: "
+            + short.statement_fingerprint
+        ],
+    )
+    return Result(report=report, remarks=[remark], status=ExitStatus.DONE if is_complete else ExitStatus.WAITING)
