@@ -127,7 +127,7 @@ def _require_same_erasure(summary: erasure_summary.ErasureSummary, body: Shreddi
         )
     if not (summary.is_complete or body.sealing_keys_that_may_still_exist):
         raise errors.ForbiddenError(
-            "only the receipt shows that this erasure is complete, because a module has left right after the drop",
+            "the receipt is complete, but the modules do not confirm that, as when one has left right after the drop",
             f"record that the module's sealing keys are destroyed (docs/how-to/add-and-remove-modules.md); "
             f"or add {_OTHER_FORMAT}",
         )
