@@ -4,6 +4,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from keystead.core.keys import short_statement
@@ -28,6 +29,7 @@ def generate() -> dict[str, Any]:
         "genesis": _FIXTURE["genesis"],
         "fingerprint": format_fingerprint(_SUMMARY.fingerprint),
         "statement": _FIXTURE["statement"],
+        "proof": msgpack.encode(_PROOF).hex(),
         "vectors": [
             _make_vector("ok", "ok", _STATEMENT),
             _make_vector("white space at the end", "ok", _STATEMENT + b"\r\n"),

@@ -127,6 +127,7 @@ def test_a_data_directory_is_recovered_with_a_renewed_recovery_member(operator: 
     lose_data_directory(operator)
     printed = operator.type(*pages.read_commands("disaster-recovery.md", "Recover a data directory"))
     assert "continues with module-3, module-4" in printed
+    assert "publish the new statement fingerprint" in printed.partition("continues with")[2].partition("next:")[0]
     assert "check passed" in printed
     operator.require_decrypted("restored")
 

@@ -13,7 +13,7 @@ from tools.describe_interfaces import CONFIGURATIONS, LOWER_BOUNDS, UPPER_BOUNDS
 RESTRICTIONS = {"required", "enum", "pattern", *LOWER_BOUNDS, *UPPER_BOUNDS}
 """Facts that reject input. They may disappear but not appear. For all other facts, it is the other way round."""
 GROWING_LISTS = {"type", "enum", "errors", "parameters"}
-ACCEPTED_CHANGES: set[tuple[str, str]] = set()
+ACCEPTED_CHANGES: set[tuple[str, str]] = {("command/shred/verify/--format", "default")}
 """Each changed entry and fact. The breaking changes of this version must list them all."""
 
 
