@@ -187,10 +187,14 @@ def test_one_key_takes_few_lines_and_stays_final_when_a_module_is_lost(host):
     statement = (host.folder / f"receipts/{host.tenant}.txt").read_text()
     assert "UNVERIFIED: The erasure was completed on or before 20" in statement
     assert "UNVERIFIED: Backups hold the key, and the last of them will not expire before 20" in statement
+    host.run(f"shred verify receipts/{host.tenant}.receipt --statement final --last-copy-gone", ExitStatus.REFUSED)
+    assert f"automatic backups from before the drop: {counted} " in host.messages
     backups = json.loads(host.run("backup list --json"))
     assert 0 < sum(host.tenant in backup["recoverable_keys"] for backup in backups) <= counted
 
     host.change("remove-module --lost module-2")
+    announced = host.messages.partition("publish the new statement fingerprint: ")[2].split()[0]
+    assert f"statement fingerprint {announced}\n" in host.run("domain show")
     assert list_pending(host) == []
     assert "tenant  SHRED_COMPLETE" in host.run("shred finish --output elsewhere")
 

@@ -81,10 +81,19 @@ def describe_backups(
     lines = [_REMAINING_COPIES]
     if backups:
         lines.append(_summarize_retained_backups(backups))
+    return lines + describe_further_copies(data, state, drills)
+
+
+def describe_further_copies(
+    data: Path, state: DomainState, drills: DrillFacts, *, is_target_listed: bool = False
+) -> list[str]:
+    """Name the backups that do not expire with this host's. A caller that lists the target itself can date those."""
+    lines: list[str] = []
     lines += [finding.format_line() for finding in find_kept_backups(drills, state, data)]
     lines += describe_earlier_backups(data)
     for other in describe_other_backups(data):
-        lines.append(f"{other}, if from before the drop, until deleted")
+        if not is_target_listed:
+            lines.append(f"{other}, if from before the drop, until deleted")
     for remark in find_unlisted_copies(data):
         lines += [remark.text, *remark.details]
     return lines

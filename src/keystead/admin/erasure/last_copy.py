@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from keystead import errors
 from keystead.admin.backup.common.time_limit import call_in_time
-from keystead.admin.backup.status.earlier_status import describe_earlier_backups
-from keystead.admin.backup.status.target_status import find_unlisted_copies
+from keystead.admin.erasure.copies import describe_further_copies
 from keystead.backup.state import continuous_files, copy_mark
+from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
 from keystead.backup.target.listing import list_target
 from keystead.backup.target.locations import open_stream, open_target
@@ -19,6 +19,7 @@ from keystead.backup.target.targets import BackupTarget, describe_failure
 from keystead.core.backup.comparison import Comparison, Records, compare_with_target
 from keystead.core.backup.last_backups import BackupSecrets
 from keystead.core.backup.stream_reports import StreamReport, find_unlisted_streams, is_known_to_follow
+from keystead.core.domain.state import DomainState
 from keystead.host.advice import format_command
 from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
@@ -34,7 +35,7 @@ class _Target(NamedTuple):
     open_directory: Callable[[str], BackupTarget]
 
 
-def list_possible_copies(data: Path, domain: str, drop_version: int, completed: int) -> list[str]:
+def list_possible_copies(data: Path, state: DomainState, drop_version: int, completed: int) -> list[str]:
     """Return a line for each backup that may hold a key, and for each place that cannot be checked.
 
     The key's last domain key was dropped in ``drop_version``, no later than ``completed``. Raises OSError.
@@ -45,9 +46,9 @@ def list_possible_copies(data: Path, domain: str, drop_version: int, completed: 
             reports = run_on_database(locate_repository(Path()), read_stream_reports)
     except errors.RepositoryError as error:
         return [f"the backups are not known, because the database cannot be read: {error}"]
-    lines = [*_check_targets(data, domain, drop_version, reports), *describe_earlier_backups(data)]
-    for remark in find_unlisted_copies(data):
-        lines += [remark.text, *remark.details]
+    lines = list(_check_targets(data, state.domain.hex(), drop_version, reports))
+    # A backup that is kept for a drill is also in the catalog or among the extra copies, which have its date.
+    lines += describe_further_copies(data, state, DrillFacts(), is_target_listed=True)
     for directory, copies in sorted(extra_copies.items()):
         lines += _check_extra_copies(directory, [copy for copy in copies if copy.taken <= completed])
     if copy_mark.is_known_copy(data):

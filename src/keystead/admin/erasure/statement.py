@@ -87,7 +87,7 @@ def _require_no_known_copy(data: Path, body: ShreddingReceiptBody, state: Domain
         copies = [f"the primary key in {body.given_up} never confirmed the erasure"]
     else:
         drop_version = find_version_of_last_drop(body, state)
-        copies = last_copy.list_possible_copies(data, state.domain.hex(), drop_version, completed or HostClock().now())
+        copies = last_copy.list_possible_copies(data, state, drop_version, completed or HostClock().now())
     if copies:
         raise errors.ForbiddenError(
             "no statement was written, because the last copy of the key may not be gone: "

@@ -17,7 +17,7 @@ site, host = backup_host.site, backup_host.host
 def list_copies(host, completed=0):
     """Treat the domain's newest version as the drop."""
     state = host.domain.state
-    return "; ".join(list_possible_copies(host.data, state.domain.hex(), state.version, completed))
+    return "; ".join(list_possible_copies(host.data, state, state.version, completed))
 
 
 def share_report(sender, receiver):
