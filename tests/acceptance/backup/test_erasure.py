@@ -215,6 +215,26 @@ def test_one_key_takes_few_lines_and_stays_final_when_a_module_is_lost(host):
     assert list_pending(host) == []
 
 
+def test_a_statement_outlives_a_healing_rotation_and_says_when_the_last_copy_is_gone(host):
+    published = json.loads(host.run("domain show --json"))["statement_fingerprint"]
+    host.set_up_backups()
+    host.run("shred finish --yes")
+    host.run("rotation begin")
+    assert "healed     yes" in host.run("rotation status")
+    host.run("backup setup --to target --keep 1 --keep-days 0")
+    host.run("backup now")
+    wait_until(lambda: len(json.loads(host.run("backup list --json"))) == 1)
+    write = f"shred verify receipts/{host.tenant}.receipt --statement final.txt --last-copy-gone"
+    (host.folder / "target").rename(host.folder / "unmounted")
+    host.run(write, ExitStatus.REFUSED)
+    assert "cannot be listed" in host.messages
+    (host.folder / "unmounted").rename(host.folder / "target")
+    wait_until(lambda: "has not compared" not in host.run("backup list") + host.messages)
+    host.run(write)
+    assert "UNVERIFIED: The last backup or disk copy" in host.run(f"shred verify final.txt --fingerprint {published}")
+    assert (host.folder / "final.txt").stat().st_size <= 8_000 * len(host.operator.state.active_member_ids) + 8_000
+
+
 def test_a_remote_operator_gets_receipts_in_batches_and_verifies_each_once(host, monkeypatch):
     host.set_up_backups()
     host.run("key create other")

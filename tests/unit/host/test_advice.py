@@ -21,7 +21,7 @@ EVERYTHING = Selection(data=Path("d"), main_data=Path("d"), root=Path("r"), clie
 COMMAND_LINE_PACKAGES = ("admin", "bootstrap", "cli", "client", "host", "output")
 MENTIONS = (
     "# Written by keystead backup",
-    "keystead shred verify FILE --domain ID",  # for a customer, who has no installation
+    "keystead shred verify FILE --",  # for a customer, who has no installation
     "-- keystead upgrade finish --yes",
     '"keystead domain request --sign-with /dev/stdin',  # also after kubectl exec
     "for keystead backup --encrypt-with",

@@ -12,6 +12,7 @@ from keystead.admin.domain.statement_fingerprint import describe_new_fingerprint
 from keystead.admin.domain.trust_advice import warn_of_remaining_tls_keys
 from keystead.backup.state import copy_mark
 from keystead.core.domain import approval, change_request, rule_syntax, state
+from keystead.core.domain.change_preview import compute_domain_state_after_change
 from keystead.core.protocols.coordination import InstalledDomainVersion, sign_request_to_install_token
 from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
 from keystead.errors import (
@@ -126,30 +127,32 @@ def apply_approved_request(
             command = format_command("domain", "status")
             line = f"version {version} is abandoned; {command} shows when all members have released it"
         else:
-            before = _read_state()
+            remarks = _predict_new_fingerprint(change_request.CODEC.decode(approved.request))
             installing = _install_token(encoded, key, peers.list_local_modules() if module is None else [module])
             version = asyncio.run(asyncio.wait_for(installing, timeout_seconds)).version
             report = {"installed": version}
             line = f"version {version} is installed at every member"
-            remarks = _describe_members(before, _read_state())
+            remarks += _describe_offline_members()
     except (PeerUnavailable, Refusal) as error:
         raise _build_installation_error(change, error) from None
     return Result(report=report, lines=[line, *details], remarks=remarks)
 
 
-def _read_state() -> state.DomainState | None:
-    with suppress(OperatorError):  # a change is installed, whatever this host can read
-        return documents.read_domain(documents.DomainDocumentLocation(data=Path())).state
-    return None
+def _predict_new_fingerprint(request: change_request.ChangeRequest) -> list[Remark]:
+    """Compute the next state, because the mirror of a cluster does not get the new documents."""
+    with suppress(OperatorError, Refusal):  # the modules decide whether the change is installed
+        before = documents.read_domain(documents.DomainDocumentLocation(data=Path()))
+        if before.hash == request.predecessor:
+            return describe_new_fingerprint(before.state, compute_domain_state_after_change(before.state, request))
+    return []
 
 
-def _describe_members(before: state.DomainState | None, after: state.DomainState | None) -> list[Remark]:
-    if after is None:
-        return []
-    remarks = [] if before is None else describe_new_fingerprint(before, after)
-    if offline := ", ".join(member.name for member in after.members if member.role is state.MemberRole.RECOVERY):
-        remarks.append(Remark(f"offline members are not included, and catch up at their next use: {offline}"))
-    return remarks
+def _describe_offline_members() -> list[Remark]:
+    with suppress(OperatorError):  # the change is installed, whatever this host can read
+        members = documents.read_domain(documents.DomainDocumentLocation(data=Path())).state.members
+        if offline := ", ".join(member.name for member in members if member.role is state.MemberRole.RECOVERY):
+            return [Remark(f"offline members are not included, and catch up at their next use: {offline}")]
+    return []
 
 
 def _build_installation_error(change: change_request.DomainChange, cause: PeerUnavailable | Refusal) -> OperatorError:

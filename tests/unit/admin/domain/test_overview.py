@@ -72,7 +72,7 @@ def test_only_the_newest_dropped_keys_are_printed(capsys):
     lines = tuple(f"key {number}" for number in range(3_650))
     print_state(DomainStateReport("00", 1, "00", {"dropped domain keys": lines}, ()))
     printed = [line.strip() for line in capsys.readouterr().out.splitlines()]
-    assert printed[3:] == ["3630 earlier ones, which --json lists", *lines[-20:]]
+    assert printed[4:] == ["3630 earlier ones, which --json lists", *lines[-20:]]
 
 
 def test_a_version_is_not_confirmed_for_a_member_that_is_unreachable(capsys: pytest.CaptureFixture[str]) -> None:

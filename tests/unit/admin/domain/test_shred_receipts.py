@@ -26,19 +26,16 @@ from keystead.core.keys.receipt import (
     encode_receipt,
     sign_receipt_body,
 )
-from keystead.core.keys.record import KeyChange, KeyTokenChange, KeyTransaction
 from keystead.core.protocols.module_session.messages import ShreddingReceiptResponse, SignReceipt
-from keystead.core.tokens.envelope import read_domain_key_id
 from keystead.errors import NoDomain, OperatorError, PeerUnavailable, ReceiptRefused, Refusal
-from keystead.host.data_directory import DataDirectory, Installation, locate_repository
+from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import format_token_file_name, publish_genesis_document
-from keystead.persistence.engines import engine
-from keystead.persistence.keys.key_writer import SqlKeyWriter, SqlWriteFenceForDomainKeys
 from tests.simulators.bounded_domain import SWITCH, BoundedDomain
 from tests.simulators.modules import ACCOUNT, FrontEnd
 from tests.simulators.shredded_key import ShreddedKey
+from tests.simulators.stored_domain import make_installation, store_record
 from tests.unit.core.domain.example_domain import PARTIES
 
 Answers = Mapping[str, ShreddingReceiptResponse | Refusal | PeerUnavailable]
@@ -293,23 +290,6 @@ def test_a_receipt_says_whether_its_signers_are_still_members(tmp_path, capsys):
 
     assert verify_in_directory(domain, domain.make_receipt(), tmp_path, as_json=True) == ExitStatus.DONE
     assert [entry["is_member"] for entry in json.loads(capsys.readouterr().out)["signers"]] == [True]
-
-
-def make_installation(domain, data):
-    for name, content in domain.disk.snapshot().items():
-        HostDisk(data / "domain").write(name, content)
-    DataDirectory(data).complete_initialization(Installation(ACCOUNT, "us-east-1", domain.state.domain.hex()))
-
-
-async def store_record(data, key_id, record):
-    repository, head_key = locate_repository(data), read_domain_key_id(record.head)
-    tokens = tuple(KeyTokenChange(number, read_domain_key_id(token), token) for number, token in record.tokens.items())
-    await engine.upgrade(repository)
-    async with engine.open_database_context(repository) as database:
-        for domain_key in {head_key, *(token.domain_key for token in tokens)}:
-            await SqlWriteFenceForDomainKeys(database).allow_writes(domain_key, 1)
-        change = KeyChange(key_id, ACCOUNT, "us-east-1", b"", record.head, head_key, tokens)
-        await SqlKeyWriter(database).apply(KeyTransaction((change,)))
 
 
 @pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from keystead.persistence.domain.domain_directory import publish_data_format_lev
 from tests.simulators.bounded_domain import BoundedDomain
 from tests.simulators.modules import FrontEnd
 from tests.simulators.shredded_key import collect_short_proof
-from tests.unit.admin.domain.test_shred_receipts import make_installation, store_record
+from tests.simulators.stored_domain import make_installation, store_record
 
 
 class Installation:
