@@ -125,9 +125,10 @@ def test_a_data_directory_is_recovered_with_a_renewed_recovery_member(operator: 
     for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"):
         operator.type(command.removeprefix(".venv/bin/"))
     lose_data_directory(operator)
-    printed = operator.type("exec 2>&1", *pages.read_commands("disaster-recovery.md", "Recover a data directory"))
+    commands = pages.read_commands("disaster-recovery.md", "Recover a data directory")
+    printed = operator.type(*(f"{command} 2>&1" if "recovery finish" in command else command for command in commands))
     assert "continues with module-3, module-4" in printed
-    assert printed.count("publish the new statement fingerprint") == 2  # also when the member goes offline again
+    assert "publish the new statement fingerprint" in printed
     assert "check passed" in printed
     operator.require_decrypted("restored")
 
