@@ -18,7 +18,7 @@ import msgspec
 from keystead import errors
 from keystead.client.connection import connect
 from keystead.client.key_labels import confirm_needed_labels, require_valid_tags
-from keystead.client.key_names import build_new_alias, describe_names, fetch_names, resolve_key
+from keystead.client.key_names import ALIAS_PREFIX, build_new_alias, describe_names, fetch_names, resolve_key
 from keystead.client.key_reports import (
     KeyReport,
     build_report,
@@ -120,30 +120,55 @@ def add_named_key(
 ) -> KeyReport:
     """Create a key with an alias. After a failure, ``tell`` gets the lines that say what has become of the key.
 
-    This calls CreateKey and then CreateAlias. The extension Keystead.CreateKey would do both in one request, but if the
-    name already exists, it rotates that key instead of failing.
-
     ``import_material`` is called with the ARN before the key gets its name, so a failed import leaves the name free.
     """
     alias = build_new_alias(key.name)
     tags = [{"TagKey": name, "TagValue": value} for name, value in key.tags.items()]
     if existing := find_key(client, alias):
         raise build_name_taken_error(key.name, existing["KeyState"])
+    members = {"Description": key.description, "KeySpec": key.spec, "KeyUsage": key.usage, "Tags": tags or None}
+    metadata = _create_in_one_request(client, key, members) if import_material is None else None
+    return build_report(metadata or _create_and_then_name(client, key, members, tell, import_material), [alias], tags)
+
+
+def _create_in_one_request(
+    client: KmsClient, key: CreateKeyOptions, members: Mapping[str, object]
+) -> dict[str, Any] | None:
+    """Create a key with its name, and return its metadata; None if a service of 0.12 has rejected the request."""
+    policy = key.policy
+    if policy is not None and not _may_name_new_keys(client):
+        policy = _add_right_to_name(client, policy)
+    name = build_new_alias(key.name).removeprefix(ALIAS_PREFIX)
+    try:
+        return dict(client.request("Keystead.CreateKey", NewKeyName=name, Policy=policy, **members)["KeyMetadata"])
+    except errors.ServiceError as error:
+        if error.code == "AlreadyExistsException":
+            raise build_name_taken_error(key.name) from None
+        if error.code == "ValidationException" and "'keyId'" in (error.message or ""):
+            return None
+        raise
+
+
+def _create_and_then_name(
+    client: KmsClient,
+    key: CreateKeyOptions,
+    members: Mapping[str, object],
+    tell: Callable[..., None],
+    import_material: Callable[[str], None] | None,
+) -> dict[str, Any]:
+    """Call CreateKey and then CreateAlias, and return the key's metadata."""
     is_creator = not _may_name_new_keys(client)
-    metadata = client.request(
+    metadata: dict[str, Any] = client.request(
         "CreateKey",
-        Description=key.description,
-        KeySpec=key.spec,
-        KeyUsage=key.usage,
-        Tags=tags or None,
         Policy=_add_right_to_name(client, key.policy) if is_creator else key.policy,
         Origin=None if import_material is None else "EXTERNAL",
+        **members,
     )["KeyMetadata"]
     try:
         if import_material is not None:
             import_material(metadata["Arn"])
             metadata["KeyState"] = "Enabled"
-        client.request("CreateAlias", AliasName=alias, TargetKeyId=metadata["Arn"])
+        client.request("CreateAlias", AliasName=build_new_alias(key.name), TargetKeyId=metadata["Arn"])
     except errors.ServiceError as error:
         # For the job create, the key's policy allows the deletion only while the key has no name.
         is_safe = is_creator or error.code in _DEFINITE_REFUSALS
@@ -154,7 +179,7 @@ def add_named_key(
     except errors.OperatorError:
         _discard_key_without_alias(client, metadata["Arn"], tell, is_safe=is_creator)
         raise
-    return build_report(metadata, [alias], tags)
+    return metadata
 
 
 def _may_name_new_keys(client: KmsClient) -> bool:

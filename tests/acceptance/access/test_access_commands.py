@@ -481,13 +481,25 @@ def test_a_revocation_waits_only_while_what_it_names_is_still_allowed(run, key: 
     run(f"access revoke {user} --key {key}")
 
 
-def test_a_refused_name_leaves_no_usable_key(run, user: str) -> None:
+def test_a_refused_name_leaves_no_key(run, user: str) -> None:
     run(f"access grant {user} --key {user}/* --job create")
     run(f"access import {user}.profile")
-    said = run(f"key create other-{user} --profile {user}", ExitStatus.REFUSED)
+    said = run(f"key create other-{user} --profile {user} --description {user}", ExitStatus.REFUSED)
+    assert f"{user}/*" in run(f"{read_last_advice(said)} --json")
+    assert user not in run("key list --json")
+    created = json.loads(run(f"key create {user}/own --profile {user} --tag plan=free --json"))
+    assert created["arn"] == json.loads(run(f"key show {user}/own --json"))["arn"]
+    assert "plan" in run(f"key show {user}/own")
+    assert "already exists" in run(f"key create {user}/own --profile {user}", ExitStatus.REFUSED)
+
+
+def test_a_refused_name_leaves_no_usable_imported_key(run, user: str) -> None:
+    run(f"access grant {user} --key {user}/* --job create")
+    run(f"access import {user}.profile")
+    Path("material").write_bytes(os.urandom(32))
+    said = run(f"key import other-{user} material --profile {user}", ExitStatus.REFUSED)
     (unused,) = re.findall("the unused key (.*) is scheduled for deletion", said)
     assert json.loads(run(f"key show {unused} --json"))["state"] == "PendingDeletion"
-    assert f"{user}/*" in run(f"{read_last_advice(said)} --json")
 
 
 def test_revoking_a_prefix_says_what_remains(run, user: str) -> None:

@@ -15,7 +15,7 @@ _BYTES_FOR_OMITTED_NAMES: Final = 256
 RECORDED_MEMBERS: Final = frozenset(
     (
         *("key_id", "description", "key_usage", "key_spec", "customer_master_key_spec", "origin"),
-        *("alias_name", "target_key_id", "tags", "tag_keys"),
+        *("alias_name", "new_key_name", "target_key_id", "tags", "tag_keys"),
         *("policy", "policy_name", "bypass_policy_lockout_safety_check"),
         *("grant_id", "name", "operations", "constraints", "dry_run"),
         *("grantee_principal", "grantee_service_principal", "retiring_principal", "retiring_service_principal"),

@@ -326,4 +326,5 @@ def _build_evaluation_request(
         context=request_context,
         encryption_context=encryption_context,
         new_grant=new_grant,
+        is_creators_right=access.is_creators_right,
     )

@@ -88,6 +88,8 @@ class ActionOnResource(msgspec.Struct, frozen=True, gc=False):
     """Returns the operation's condition keys. Called only if a policy reads one."""
     constraint_inputs: Callable[[], ConstraintInputs] = lambda: ({}, None)
     """Returns the values that grant constraints test. Called only if the key has grants that depend on them."""
+    is_creators_right: bool = False
+    """See ``RequiredPermission``."""
 
 
 class AuthorizationRequest(msgspec.Struct, frozen=True, gc=False):

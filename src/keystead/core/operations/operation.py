@@ -474,4 +474,6 @@ def _build_action_to_authorize(
     def get_constraint_inputs() -> ConstraintInputs:
         return get_encryption_context(request, key_index), get_requested_grant(request)
 
-    return ActionOnResource(permission.action, resource, key, get_conditions, get_constraint_inputs)
+    return ActionOnResource(
+        permission.action, resource, key, get_conditions, get_constraint_inputs, permission.is_creators_right
+    )

@@ -20,6 +20,8 @@ class RequiredPermission(msgspec.Struct, frozen=True, gc=False):
     """A wildcard in place of the id of a key that does not exist yet."""
     resource: str = "*"
     """The ARN of any other resource."""
+    is_creators_right: bool = False
+    """Whether it needs no Allow in an identity policy, because the request creates the key with the default policy."""
 
 
 RequiredPermissions: TypeAlias = tuple[RequiredPermission, ...]
@@ -79,6 +81,18 @@ def get_create_key_permissions(request: shapes.CreateKeyRequest) -> RequiredPerm
         return (create,)
     keys = (ANY_KEY_WILDCARD, WILDCARD_FOR_MULTI_REGION_KEY_IDS) if request.multi_region else (ANY_KEY_WILDCARD,)
     return (create, *(RequiredPermission("kms:TagResource", new_key=key) for key in keys))
+
+
+def get_permissions_to_create_own_key(request: shapes.CreateKeyRequest) -> RequiredPermissions:
+    """Return the permissions of CreateKey, for Keystead.CreateKey without a policy."""
+    create, *tagging = get_create_key_permissions(request)
+    return (create, *(msgspec.structs.replace(permission, is_creators_right=True) for permission in tagging))
+
+
+def get_permissions_to_name_own_key(request: shapes.CreateAliasRequest) -> RequiredPermissions:
+    """Return the permissions of CreateAlias, for Keystead.CreateKey without a policy."""
+    on_alias, on_key = get_create_alias_permissions(request)
+    return (on_alias, msgspec.structs.replace(on_key, is_creators_right=True))
 
 
 def get_create_alias_permissions(request: shapes.CreateAliasRequest) -> RequiredPermissions:

@@ -477,8 +477,11 @@ _OPERATION_DEFINITIONS: Final = (
         permissions=authorization.get_composite_permissions,
         handler=partial(
             named_material.create_key_or_add_version,
-            _CREATE_KEY_OPERATION,
-            _PERMISSION_CHECK_FOR_NEW_ALIAS,
+            named_material.CreationSteps(_CREATE_KEY_OPERATION, _PERMISSION_CHECK_FOR_NEW_ALIAS),
+            named_material.CreationSteps(
+                replace(_CREATE_KEY_OPERATION, permissions=authorization.get_permissions_to_create_own_key),
+                replace(_PERMISSION_CHECK_FOR_NEW_ALIAS, permissions=authorization.get_permissions_to_name_own_key),
+            ),
             _ADD_KEY_VERSION_OPERATION,
         ),
         effect="change",

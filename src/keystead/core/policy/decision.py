@@ -14,6 +14,10 @@ DESCRIBE_DOMAIN_ACTION: Final = "keystead:DescribeDomain"
 SHRED_ACTION: Final = "keystead:ShredKey"
 ERASE_ACTION: Final = "keystead:ShredAccountKey"
 """Named exactly in an identity policy, this extends its ShredKey to the keys whose policies the account may change."""
+NAMED_KEY_ADVICE: Final = (
+    "To create a key with its name and tags, call Keystead.CreateKey with NewKeyName and without a Policy, "
+    "as keystead key create and the library keystead-client do"
+)
 ERROR_TEXT_ON_THIS_RESOURCE: Final = " on this resource"
 ERROR_TEXT_ON_CIPHERTEXT_RESOURCE: Final = " on the resource associated with this ciphertext"
 """Stands in an error message in place of the ARN of a key that must not be revealed."""
@@ -102,7 +106,7 @@ class AccessDenied(ServiceError):
         self._reason = (
             _UNKNOWN_RESOURCE_REASON
             if key_policy_may_deny and _is_cross_account(request)
-            else format_denial_reason(decision, request)
+            else _format_reason_for_caller(decision, request)
         )
         equivalents = get_aws_equivalent(request.action).actions
         if equivalents and isinstance(decision, ExplicitDeny) and not self.hides_resource:
@@ -160,6 +164,18 @@ def _format_resource(request: EvaluationRequest) -> str:
     """Format the resource for a denial message. AWS KMS omits it when tagging a key that does not exist yet."""
     is_new = request.resource.endswith((f":key/{ANY_KEY_WILDCARD}", f":key/{WILDCARD_FOR_MULTI_REGION_KEY_IDS}"))
     return "" if is_new else f" on resource: {request.resource}"
+
+
+def _format_reason_for_caller(decision: Denial, request: EvaluationRequest) -> str:
+    """Return the reason for a denial, and the way out if the obvious one would open the keys of others."""
+    reason = format_denial_reason(decision, request)
+    if decision != ImplicitDeny(PolicyKind.IDENTITY):
+        return reason
+    if request.action == "kms:CreateAlias" and request.resource.split(":", 5)[-1].startswith("key/"):
+        return f"because the caller may not name this existing key. {NAMED_KEY_ADVICE}"
+    if request.action == "kms:TagResource" and not _format_resource(request):
+        return f"{reason}. {NAMED_KEY_ADVICE}"
+    return reason
 
 
 def format_denial_reason(decision: Denial, request: EvaluationRequest) -> str:

@@ -12,7 +12,7 @@
    service needs a service control policy that allows it by its exact name.
 
 For a request that is not on a key, the allow comes from identity policies alone. ``_evaluate_erasure`` has the one
-exception to rule 2.
+exception to rule 2, and ``_evaluate_creators_right`` the one to rule 3.
 """
 
 from typing import Final, TypeAlias
@@ -243,6 +243,19 @@ def _evaluate_erasure(
     return _evaluate_identity_policies(request, identity, (reason,), budget)
 
 
+def _evaluate_creators_right(
+    request: EvaluationRequest, identity: AttachedPolicies, budget: PolicyEvaluationBudget
+) -> decision.PolicyDecision:
+    """Evaluate CreateAlias or TagResource on the key that the request creates, which no identity policy has to allow.
+
+    Whoever may create a key could get both by writing its policy. An identity policy cannot select the new key, so an
+    Allow there would also cover the keys of others.
+    """
+    # The boundary and the session policies have had to allow CreateAlias on the name.
+    limits = _ALWAYS_ENFORCED_POLICY_KINDS if request.action == "kms:CreateAlias" else _PERMISSION_LIMITING_POLICY_KINDS
+    return _apply_limiting_policies(limits, request, identity, (), budget)
+
+
 def _is_s3_request_with_default_key(request: EvaluationRequest) -> bool:
     """Whether the storage service is using the account's default S3 key on the caller's behalf.
 
@@ -279,6 +292,8 @@ def _evaluate_identity_policies(
     reasons: tuple[decision.DecisionReason, ...],
     budget: PolicyEvaluationBudget,
 ) -> decision.PolicyDecision:
+    if request.is_creators_right:
+        return _evaluate_creators_right(request, identity, budget)
     identity_reason = (
         _find_allowing_statement(request, identity, _IDENTITY_POLICY_KIND, budget)
         if request.principal.direct

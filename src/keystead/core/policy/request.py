@@ -44,6 +44,8 @@ class EvaluationRequest(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """The encryption context as the client sent it. Grant constraints need it because they are case-sensitive."""
     new_grant: NewGrant | None = None
     """For ``kms:CreateGrant``, the operations and constraint of the requested grant."""
+    is_creators_right: bool = False
+    """Whether the action names or tags the key that this same request creates, with the default key policy."""
 
 
 class RequestContext:

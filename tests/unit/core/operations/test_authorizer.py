@@ -11,6 +11,7 @@ from keystead.core.keys.metadata import DAY_MS, encode_metadata
 from keystead.core.keys.record import POLICY_ATTACHMENT, KeyRecord, compute_attachment_digest
 from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.operations.context import ActionOnResource, OperationContext
+from keystead.core.policy.decision import NAMED_KEY_ADVICE
 from keystead.core.policy.document import PolicyDocument, parse_policy
 from keystead.core.policy.request import RequestContext, get_time_conditions
 from keystead.core.protocols.aws_json.extension import OPERATIONS as MODEL
@@ -641,7 +642,8 @@ def test_all_permissions_are_checked_despite_the_cache(service: SimulatedService
     service.call_with_claims("CreateKey", CreateKeyRequest(), claims)
     tagged = CreateKeyRequest(tags=[Tag(tag_key="team", tag_value="red")])
     words = "kms:TagResource because no identity-based policy allows the kms:TagResource action"
-    with expect_service_error("AccessDeniedException", f"User: {USER} is not authorized to perform: {words}"):
+    message = f"User: {USER} is not authorized to perform: {words}. {NAMED_KEY_ADVICE}"
+    with expect_service_error("AccessDeniedException", message):
         service.call_with_claims("CreateKey", tagged, msgspec.structs.replace(claims, id=bytes(16)))
 
 

@@ -6,11 +6,12 @@ served with different material than the caller expects (``spec/designated-materi
 
 import re
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from keystead.core.keys.attachments import encode_aliases
+from keystead.core.keys.description import describe_key_metadata
 from keystead.core.keys.metadata import EXTERNAL_ORIGIN, KeyMetadata, KeyVersion
 from keystead.core.keys.next_state import NO_ATTACHMENTS, write_metadata
 from keystead.core.keys.record import (
@@ -21,7 +22,7 @@ from keystead.core.keys.record import (
     KeyTransaction,
     VerifiedKeyRecord,
 )
-from keystead.core.operations.access.aliases import build_alias, require_not_reserved
+from keystead.core.operations.access.aliases import build_alias, build_alias_exists_error, require_not_reserved
 from keystead.core.operations.access.policies import validate_key_policy
 from keystead.core.operations.context import OperationContext, OperationResult, build_record_after_change
 from keystead.core.operations.lifecycle.last_usage import build_last_use_fields, record_last_use
@@ -47,6 +48,13 @@ class RequestForNewKeyVersion(Shape, frozen=True, kw_only=True):
 
     key_id: str
     key_material_id: str | None
+
+
+class CreationSteps(NamedTuple):
+    """The definitions of CreateKey and CreateAlias that authorize the creation of a named key."""
+
+    create: Operation
+    check_alias: Operation
 
 
 def encrypt_with_chosen_key_version(
@@ -82,37 +90,84 @@ def encrypt_with_chosen_key_version(
 
 
 def create_key_or_add_version(
-    create: Operation,
-    check_alias: Operation,
+    with_own_policy: CreationSteps,
+    with_default_policy: CreationSteps,
     rotate: Operation,
     context: OperationContext,
     request: extension.CreateNamedKeyRequest,
     keys: tuple[VerifiedKeyRecord, ...],
 ) -> OperationResult:
-    """Create a key with the requested name as its alias; if such a key exists, add a new version to it.
+    """Create a key with the requested name as its alias. If the key in KeyId exists, add a new version to it instead.
 
-    ``create``, ``check_alias`` and ``rotate`` are the definitions of CreateKey, CreateAlias and RotateKeyOnDemand.
+    ``rotate`` is the definition of RotateKeyOnDemand.
     """
-    alias = AliasName(f"{ALIAS_PREFIX}{request.key_id}")
-    if keys:
-        metadata = keys[0].metadata
-        material = RequestForNewKeyVersion(key_id=alias, key_material_id=request.key_material_id)
-        # First, so that a caller without permission learns nothing of the key.
-        change = _get_transaction_from_result(perform_without_usage_tracking(rotate, context, material, keys))
-        if request.policy is not None:
-            _reject_key_with_different_policy(context, keys[0], request.policy, alias)
-        # This is a retry after a lost response.
-        if request.key_material_id in get_name_and_id_of_material(metadata.newest_version):
-            return OperationResult(_build_create_response(metadata))
-        if request.key_material_id and _has_key_version_with_name_or_id(metadata, request.key_material_id):
-            raise _build_outdated_material_error(metadata, request.key_material_id)
-        return OperationResult(
-            _build_create_response(build_record_after_change(context, change, keys[0]).metadata), change
-        )
+    alias = _get_requested_alias(request)
+    if keys and request.new_key_name is None:
+        return _add_version_to_named_key(rotate, context, request, keys[0], alias)
     _reject_reserved_name(request.key_material_id)
-    kms_request = CreateKeyRequest(description=request.description, policy=request.policy)
-    creation = create_key_with_alias(create, check_alias, context, kms_request, alias, request.key_material_id or "")
-    return OperationResult(_build_create_response(build_record_after_change(context, creation).metadata), creation)
+    kms_request = CreateKeyRequest(
+        description=request.description,
+        policy=request.policy,
+        key_spec=request.key_spec,
+        key_usage=request.key_usage,
+        tags=request.tags,
+    )
+    steps = with_default_policy if request.policy is None else with_own_policy
+    # Also if the name is taken, so that a caller who may not create this key learns nothing of the existing one.
+    creation = create_key_with_alias(*steps, context, kms_request, alias, request.key_material_id or "")
+    metadata = build_record_after_change(context, creation).metadata
+    if keys:
+        _require_retry_of_creation(metadata, keys[0].metadata, alias)
+        metadata = keys[0].metadata
+    response = _build_create_response(metadata)
+    if request.new_key_name is not None:
+        response = replace(response, key_metadata=describe_key_metadata(metadata, context.now))
+    return OperationResult(response, None if keys else creation)
+
+
+def _get_requested_alias(request: extension.CreateNamedKeyRequest) -> AliasName:
+    """Return the alias that a request asks for; raises ValidationException if its members do not fit together."""
+    if request.key_id is None and request.new_key_name is None:
+        raise build_missing_member_error("keyId")
+    # A module of 0.12 ignores these members, but rejects a request without KeyId.
+    if request.key_id and (request.new_key_name or request.key_spec or request.key_usage or request.tags):
+        raise build_validation_error("KeySpec, KeyUsage and Tags need NewKeyName, which takes the place of KeyId")
+    return AliasName(f"{ALIAS_PREFIX}{request.key_id or request.new_key_name}")
+
+
+def _require_retry_of_creation(requested: KeyMetadata, existing: KeyMetadata, alias: AliasName) -> None:
+    """Raise AlreadyExistsException unless an equal request, with the same name for its material, created the key.
+
+    This stops name squatting: a caller who demands a new key must not get one that somebody else has prepared.
+    """
+
+    def describe(key: KeyMetadata) -> tuple[object, ...]:
+        return key.newest_version.description, key.policy, key.signers, key.tags, key.spec, key.usage
+
+    # A key that waits for imported material has no version.
+    if not (requested.newest_version.description and existing.versions) or describe(requested) != describe(existing):
+        raise build_alias_exists_error(AliasChange(existing.account, existing.region, alias, None, None))
+
+
+def _add_version_to_named_key(
+    rotate: Operation,
+    context: OperationContext,
+    request: extension.CreateNamedKeyRequest,
+    key: VerifiedKeyRecord,
+    alias: AliasName,
+) -> OperationResult:
+    metadata = key.metadata
+    material = RequestForNewKeyVersion(key_id=alias, key_material_id=request.key_material_id)
+    # First, so that a caller without permission learns nothing of the key.
+    change = _get_transaction_from_result(perform_without_usage_tracking(rotate, context, material, (key,)))
+    if request.policy is not None:
+        _reject_key_with_different_policy(context, key, request.policy, alias)
+    # This is a retry after a lost response.
+    if request.key_material_id in get_name_and_id_of_material(metadata.newest_version):
+        return OperationResult(_build_create_response(metadata))
+    if request.key_material_id and _has_key_version_with_name_or_id(metadata, request.key_material_id):
+        raise _build_outdated_material_error(metadata, request.key_material_id)
+    return OperationResult(_build_create_response(build_record_after_change(context, change, key).metadata), change)
 
 
 def _reject_key_with_different_policy(
@@ -195,7 +250,7 @@ def identify_existing_key_by_alias(
     request: extension.CreateNamedKeyRequest, account: AccountId, region: Region
 ) -> LookupOfOptionalKey:
     """Identify the key, if any, that already has the alias that a Keystead.CreateKey request asks for."""
-    return LookupOfOptionalKey(AliasReference(account, region, AliasName(f"{ALIAS_PREFIX}{request.key_id}")))
+    return LookupOfOptionalKey(AliasReference(account, region, _get_requested_alias(request)))
 
 
 def _get_transaction_from_result(result: OperationResult) -> KeyTransaction:

@@ -273,14 +273,23 @@ ActionName: TypeAlias = Annotated[
 
 
 class CreateNamedKeyRequest(Shape, frozen=True, kw_only=True):
-    """Creates a key with the given name. If the name is in use, creates new material for that key instead."""
+    """Creates a key with a name. If the name is in use, NewKeyName fails, and KeyId adds new material to that key."""
 
-    key_id: KeyName
+    key_id: KeyName | None = None
     """The key's name. The key gets the alias ``alias/NAME``."""
+    new_key_name: KeyName | None = None
+    """Instead of KeyId, a name that must be unused.
+
+    This is no flag beside KeyId, because a module of 0.12 would ignore the flag, and rotate the key.
+    """
     key_material_id: MaterialName | None = None
     description: shapes.DescriptionType | None = None
     policy: shapes.PolicyType | None = None
     """For a new key. An existing key must have the same policy."""
+    key_spec: shapes.KeySpec | None = None
+    """Only with NewKeyName, like the next two members."""
+    key_usage: shapes.KeyUsageType | None = None
+    tags: shapes.TagList | None = None
 
 
 class CreateNamedKeyResponse(Shape, frozen=True, kw_only=True):
@@ -288,6 +297,8 @@ class CreateNamedKeyResponse(Shape, frozen=True, kw_only=True):
 
     key_id: str
     key_material_id: str
+    key_metadata: shapes.KeyMetadata | None = None
+    """Only with NewKeyName."""
 
 
 class DesignatedEncryptRequest(Shape, frozen=True, kw_only=True):
