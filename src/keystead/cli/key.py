@@ -413,8 +413,16 @@ def _choose_one_file(sealed_key: Path | None, rsa_key: Path | None, rsa_option: 
 
 @app.command()
 @add_connection_options
-def public(key: KeyArgument, *, connection: ConnectionOptions, as_json: JsonOption = False) -> None:
+def public(
+    key: KeyArgument,
+    *,
+    jwks: Annotated[
+        bool, typer.Option("--jwks", help="Print a JSON Web Key Set instead, with the key's ID as its kid.")
+    ] = False,
+    connection: ConnectionOptions,
+    as_json: JsonOption = False,
+) -> None:
     """Print the public key of an asymmetric key, in PEM."""
-    from keystead.client.signatures import print_public_key
+    from keystead.client.signatures import print_key_set, print_public_key
 
-    raise typer.Exit(print_public_key(connection, key, as_json=as_json))
+    raise typer.Exit(print_key_set(connection, key) if jwks else print_public_key(connection, key, as_json=as_json))

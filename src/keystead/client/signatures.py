@@ -299,6 +299,24 @@ def print_public_key(connection: ConnectionOptions, key: str, *, as_json: bool) 
     return ExitStatus.DONE
 
 
+def print_key_set(connection: ConnectionOptions, key: str) -> int:
+    """Print the public key of an asymmetric key as a JSON Web Key Set; raises OperatorError."""
+    from keystead.primitives.web_keys import build_json_web_key  # noqa: PLC0415 - slow to import
+
+    with connect(connection) as client:
+        response = client.request("GetPublicKey", KeyId=expand_key_name(key))
+    key_id, is_for_signing = response["KeyId"].rpartition("/")[2], response["KeyUsage"] == "SIGN_VERIFY"
+    try:
+        web_key = build_json_web_key(b64decode(response["PublicKey"]), key_id, is_for_signing=is_for_signing)
+    except errors.FormatError:
+        raise errors.ForbiddenError(
+            f"{key} has the spec {response['KeySpec']}, but --jwks takes only RSA, ECC and Ed25519 keys",
+            f"print it in PEM: {format_command('key', 'public', key)}",
+        ) from None
+    print_json({"keys": [web_key]})
+    return ExitStatus.DONE
+
+
 def _choose_algorithm(supported: Sequence[str], chosen: str | None) -> str:
     if chosen is None:
         return _DEFAULT_RSA_ALGORITHM if _DEFAULT_RSA_ALGORITHM in supported else supported[0]

@@ -1,4 +1,4 @@
-"""Public keys of identity providers (JWK, RFC 7517), and the signatures of their tokens (RFC 7518, section 3).
+"""Public keys as JWK (RFC 7517), and the signatures of identity providers' tokens (RFC 7518, section 3).
 
 The key determines the algorithms, not the token. This stops algorithm confusion: a token cannot select ``none``, or an
 HMAC with the public key as its secret.
@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPublicKey, RSAPublicNumbers
@@ -30,6 +31,11 @@ _KMS_ALGORITHM_NAMES: Final = MappingProxyType(
 _CURVES: Final[Mapping[str, tuple[ec.EllipticCurve, str]]] = MappingProxyType(
     {"P-256": (ec.SECP256R1(), "ES256"), "P-384": (ec.SECP384R1(), "ES384"), "P-521": (ec.SECP521R1(), "ES512")}
 )
+_EXPORTED_CURVES: Final = MappingProxyType(
+    {curve.name: (name, algorithm) for name, (curve, algorithm) in _CURVES.items()}
+    | {"secp256k1": ("secp256k1", "ES256K")}
+)
+"""The JWK name and the signature algorithm of each curve. The last one is from RFC 8812."""
 _ECDSA_COMPONENT_BYTES: Final = MappingProxyType({"ES256": 32, "ES384": 48, "ES512": 66})
 """Size of each of the two integers in an ECDSA signature."""
 _RSA_ALGORITHMS: Final = tuple(name for name in _KMS_ALGORITHM_NAMES if name.startswith(("RS", "PS")))
@@ -83,6 +89,38 @@ def load_json_web_key(members: Mapping[str, object]) -> tuple[tuple[str, ...], b
                 raise FormatError("not an RSA, EC or Ed25519 key")
     except ValueError:
         raise FormatError("the key's parameters do not form a valid public key") from None
+
+
+def build_json_web_key(public: bytes, key_id: str, *, is_for_signing: bool) -> dict[str, str]:
+    """Return a SubjectPublicKeyInfo as a JSON Web Key (RFC 7518, section 6, and RFC 8037); raises FormatError.
+
+    It names an algorithm only if the key allows just one.
+    """
+    try:
+        key = load_der_public_key(public)
+    except ValueError, UnsupportedAlgorithm:
+        key = None
+    if isinstance(key, RSAPublicKey):
+        numbers = key.public_numbers()
+        members = {"kty": "RSA", "n": _encode_integer(numbers.n), "e": _encode_integer(numbers.e)}
+    elif isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _EXPORTED_CURVES:
+        (curve, algorithm), point = _EXPORTED_CURVES[key.curve.name], key.public_numbers()
+        x, y = (_encode_integer(coordinate, key.curve.key_size) for coordinate in (point.x, point.y))
+        members = {"kty": "EC", "crv": curve, "x": x, "y": y} | ({"alg": algorithm} if is_for_signing else {})
+    elif isinstance(key, Ed25519PublicKey):
+        members = {"kty": "OKP", "crv": "Ed25519", "x": _encode_base64url(key.public_bytes_raw()), "alg": "EdDSA"}
+    else:
+        raise FormatError("not an RSA, EC or Ed25519 key")
+    return {"kid": key_id, "use": "sig" if is_for_signing else "enc", **members}
+
+
+def _encode_integer(number: int, bits: int = 0) -> str:
+    """Encode a number in as few bytes as possible, or in as many as ``bits`` need."""
+    return _encode_base64url(number.to_bytes(((bits or number.bit_length()) + 7) // 8, "big"))
+
+
+def _encode_base64url(content: bytes) -> str:
+    return urlsafe_b64encode(content).rstrip(b"=").decode()
 
 
 def verify_web_signature(algorithm: str, public: bytes, message: bytes, signature: bytes) -> None:

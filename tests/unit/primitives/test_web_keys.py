@@ -2,13 +2,15 @@
 
 from base64 import urlsafe_b64encode
 
+import jwt
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, x25519
 from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from cryptography.hazmat.primitives.hashes import SHA512
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from keystead.errors import FormatError, SignatureError
-from keystead.primitives.web_keys import decode_base64url, load_json_web_key, verify_web_signature
+from keystead.primitives.web_keys import build_json_web_key, decode_base64url, load_json_web_key, verify_web_signature
 
 MODULUS = (
     "ofgWCuLjybRlzo0tZWJjNiuSfb4p4fAkd_wWJcyQoTbji9k0l8W26mPddxHmfHQp-Vaw-4qPCJrcS2mJPMEzP1Pt0Bm4d4QlL-yRT-SFd2lZS-pCgNMs"
@@ -107,3 +109,32 @@ def test_an_ecdsa_signature_has_only_one_encoding():
     padded = signature[:32] + b"\0" + signature[32:]
     with pytest.raises(SignatureError):
         verify_web_signature("ES256", public, EC_TOKEN[0].encode(), padded)
+
+
+def export(private, *, is_for_signing=True):
+    public = private.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+    return build_json_web_key(public, "id", is_for_signing=is_for_signing)
+
+
+@pytest.mark.parametrize(
+    ("private", "algorithm"),
+    [
+        (ec.derive_private_key(379, ec.SECP256R1()), "ES256"),  # its x begins with a zero byte
+        (ec.derive_private_key(7, ec.SECP384R1()), "ES384"),
+        (ec.derive_private_key(1, ec.SECP521R1()), "ES512"),  # likewise
+        (ec.derive_private_key(7, ec.SECP256K1()), "ES256K"),
+        (ed25519.Ed25519PrivateKey.from_private_bytes(bytes(32)), "EdDSA"),
+    ],
+)
+def test_pyjwt_verifies_with_an_exported_key(private, algorithm) -> None:
+    token = jwt.encode({"sub": "user"}, jwt.Key.load(private, algorithm), algorithm)
+    assert jwt.decode(token, jwt.PyJWK(export(private)), [algorithm]) == {"sub": "user"}
+
+
+def test_an_exported_key_claims_no_algorithm_that_it_may_not_have() -> None:
+    _, public = load_json_web_key(RSA)
+    assert build_json_web_key(public, "id", is_for_signing=True) == RSA | {"kid": "id", "use": "sig"}
+    agreement = export(ec.derive_private_key(7, ec.SECP256R1()), is_for_signing=False)
+    assert (agreement["use"], agreement.get("alg")) == ("enc", None)
+    with pytest.raises(FormatError):
+        export(x25519.X25519PrivateKey.from_private_bytes(bytes(32)))
