@@ -41,7 +41,7 @@ lint: $(VENV)/.installed-test tools/biome/node_modules/.installed ## check forma
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIOME) check --error-on-warnings .
-	$(BIN)/mypy src
+	$(BIN)/mypy src client/src
 	$(BIN)/lint-imports
 
 check: lint $(FALLBACK_PROGRAMS)/.installed ## run the linters and the quick unit tests; do this before every commit
@@ -154,8 +154,9 @@ $(VENV)/.installed: pyproject.toml requirements/run.lock requirements/build.lock
 	$(PIP) --no-deps --no-build-isolation --no-index -e .
 	@touch $@ && echo "installed: $(BIN)/keystead"
 
-$(VENV)/.installed-test: $(VENV)/.installed requirements/test.lock
+$(VENV)/.installed-test: $(VENV)/.installed requirements/test.lock client/pyproject.toml
 	$(PIP) --require-hashes -r requirements/test.lock
+	$(PIP) --no-deps --no-build-isolation --no-index -e client
 	@touch $@
 
 $(VENV)/.installed-dev: $(VENV)/.installed-test requirements/dev.lock

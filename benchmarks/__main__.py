@@ -15,6 +15,7 @@ BENCHMARK_NAMES: Final = (
     "tenants",
     "production",
     "batches",
+    "library",
     "operations",
     "cores",
     "stages",

@@ -1,13 +1,26 @@
-"""Tests that use the fixtures of conftest.py."""
+"""Tests of an application, with the throwaway Keystead of ``keystead_client.pytest_plugin``."""
 
 import pytest
 from botocore.client import BaseClient
 
+from keystead_client import NoKeyError, Tenants
 
-def test_an_order_decrypts(kms: BaseClient, key: str) -> None:
-    """A ciphertext names its key."""
-    ciphertext = kms.encrypt(KeyId=key, Plaintext=b"3 anvils")["CiphertextBlob"]
-    assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"3 anvils"
+tenants = Tenants(prefix="tenant/")
+
+
+def test_an_order_decrypts() -> None:
+    """The library needs no fixture, even if it is set up at import."""
+    tenants.create("acme")
+    assert tenants.decrypt("acme", tenants.encrypt("acme", b"3 anvils")) == b"3 anvils"
+
+
+def test_an_erased_tenant_has_no_orders() -> None:
+    """The tests may create and erase tenants."""
+    tenants.create("leaving")
+    order = tenants.encrypt("leaving", b"3 anvils")
+    tenants.erase("leaving")
+    with pytest.raises(NoKeyError):
+        tenants.decrypt("leaving", order)
 
 
 def test_a_disabled_key_takes_no_orders(kms: BaseClient, key: str) -> None:

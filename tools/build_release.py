@@ -21,34 +21,36 @@ from tools.sbom import render_sbom
 OUTPUT: Final = Path("dist")
 CHECKSUM_FILE: Final = "SHA256SUMS"
 _CHART: Final = Path("deploy/helm/keystead")
+_CLIENT_LIBRARY: Final = Path("client")
 _GIT_DEFAULTS: Final = ("core.autocrlf=false", "core.eol=lf", f"core.attributesFile={os.devnull}", "tar.umask=022")
 """Overrides the personal settings that change the content of ``git archive``."""
 
 
 def build_release(folder: Path) -> None:
-    """Write the wheel, the sdist, the chart, the SBOM and their checksums into an empty directory."""
+    """Write the wheels, the sdist, the chart, the SBOM and their checksums into an empty directory."""
     commit, timestamp = _run_git("log", "-1", "--no-show-signature", "--format=%H %ct").decode().split()
     with TemporaryDirectory(prefix="keystead-release-") as temporary:
         source = Path(temporary)
         # An export has no untracked files. In a checkout, those can be data directories and operator keys.
         extract = ["tar", "--extract", "--preserve-permissions", "--no-same-owner"]
         subprocess.run(extract, input=_run_git("archive", commit), cwd=source, check=True)  # noqa: S603
-        version = _build_packages(source, folder)
+        _run_hatchling(source, folder)
+        (wheel,) = folder.glob("*.whl")
+        version = wheel.name.split("-")[1]
+        _run_hatchling(source / _CLIENT_LIBRARY, folder, "--target", "wheel")
         _pack_chart(source / _CHART, folder, int(timestamp))
         (folder / f"keystead-{version}.cdx.json").write_text(render_sbom(source, version, commit, int(timestamp)))
     lines = [f"{sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in sorted(folder.iterdir())]
     (folder / CHECKSUM_FILE).write_text("".join(lines))
 
 
-def _build_packages(source: Path, folder: Path) -> str:
-    """Build the wheel and the sdist, and return their version."""
+def _run_hatchling(source: Path, folder: Path, *options: str) -> None:
+    """Build a project's wheel and sdist, or the target in the options."""
     # The empty environment drops SOURCE_DATE_EPOCH and HATCH_*, so the wheel is the one that pip builds by default.
-    command = [sys.executable, "-I", "-m", "hatchling", "build", "--directory", str(folder)]
+    command = [sys.executable, "-I", "-m", "hatchling", "build", "--directory", str(folder), *options]
     result = subprocess.run(command, cwd=source, env={}, capture_output=True, text=True, check=False)  # noqa: S603
     if result.returncode != 0:
-        sys.exit(f"cannot build the wheel and the sdist:\n{result.stderr}")
-    (wheel,) = folder.glob("*.whl")
-    return wheel.name.split("-")[1]
+        sys.exit(f"cannot build {source.name}:\n{result.stderr}")
 
 
 def _pack_chart(chart: Path, folder: Path, timestamp: int) -> None:

@@ -12,6 +12,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
+from keystead.client.client_model import build_service_model
 from keystead.core.metrics import BUCKET_BOUNDS_SECONDS, METRICS
 from keystead.core.objects.operations import OPERATIONS as OBJECT_OPERATIONS
 from keystead.core.objects.operations import ObjectOperation
@@ -363,6 +364,18 @@ def _format_refusal(number: int) -> tuple[str, str, str]:
     return str(number), f"`{kind.__name__}`", (inspect.getdoc(kind) or "").splitlines()[0]
 
 
+CLIENT_MODEL: Final = (
+    REFERENCE.parents[1] / "client/src/keystead_client/models/keystead-client/2026-12-20/service-2.json"
+)
+"""The service model that the client library brings along."""
+
+
+def render_client_model() -> str:
+    """Return the model that ``keystead client-model`` writes, with a line for each member."""
+    return json.dumps(build_service_model(), indent=1) + "\n"
+
+
 if __name__ == "__main__":
+    CLIENT_MODEL.write_text(render_client_model())
     for path, make in PAGES.items():
         path.write_text(make())

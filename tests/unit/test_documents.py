@@ -13,7 +13,7 @@ from keystead.core.objects.conditions import CONDITION_KEY_SOURCES, ConditionVal
 from keystead.core.policy.principals import build_principal
 from keystead.core.policy.request import get_principal_conditions
 from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_CONDITION_KEYS
-from tools.render_reference import PAGES
+from tools.render_reference import CLIENT_MODEL, PAGES, render_client_model
 
 ROOT = Path(__file__).parents[2]
 DIRECTORIES = ("deploy", "docs", "spec", "tests/releases", "tests/simulators", "tests/soak", "tests/vectors")
@@ -107,6 +107,14 @@ def test_generated_reference_pages_are_current(page: Path) -> None:
     assert page.read_text() == PAGES[page]()
     assert "Annotated[" not in page.read_text()
     assert re.findall(r"^\|.*[^|\n]$", page.read_text(), re.MULTILINE) == [], "a line break ends a table"
+
+
+def test_the_service_model_of_the_client_library_is_current() -> None:
+    assert CLIENT_MODEL.read_text() == render_client_model(), "run python -m tools.render_reference"
+
+
+def test_the_guide_to_tenants_is_short() -> None:
+    assert len((ROOT / "docs/how-to/key-per-tenant.md").read_text().split()) <= 800
 
 
 def test_every_security_strength_is_documented() -> None:

@@ -72,6 +72,7 @@ DOUBTFUL_BACKUP_HEADING = "Before you delete a backup"
 SEPARATELY_TESTED_PAGES = (
     "docs/how-to/back-up-and-restore.md",
     "docs/how-to/continuous-backup.md",
+    "docs/how-to/key-per-tenant.md",
     "docs/how-to/kmip.md",
     "docs/how-to/prove-an-erasure.md",
     "docs/how-to/restore.md",

@@ -1,5 +1,6 @@
-"""The programs in ``examples`` work as their README says. ``test_move_from_aws.py`` runs the migration."""
+"""The programs in ``examples`` and in the guide to tenants work. ``test_move_from_aws.py`` runs the migration."""
 
+import re
 import select
 import shutil
 import socket
@@ -7,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
+from tests.acceptance.domain_operator import remove_delay_before_retirement
 from tests.acceptance.guides.transcripts import (
     read_transcript_steps,
     run_in_one_shell,
@@ -20,13 +21,21 @@ from tests.hosts import pages
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 PAGE = "examples/README.md"
+GUIDE = "docs/how-to/key-per-tenant.md"
+READ_CARD = """
+import keystead_client, pathlib
+try:
+    keystead_client.Tenants("tenant/").decrypt("acme", pathlib.Path("card.enc").read_bytes(), context={"column": "card"})
+except keystead_client.NoKeyError as error:
+    print(type(error).__name__)
+"""
 EARLY_PLUGIN = """
 import os, boto3
 client = boto3.client("kms", "us-east-1", aws_access_key_id="own", aws_secret_access_key="own")
 os.environ["AWS_PROFILE"] = "missing"
 """
 APPLICATION_TESTS = """
-import os, pathlib, boto3, pytest, early_plugin
+import os, pathlib, boto3, keystead_client, pytest, early_plugin
 client = boto3.client("kms")
 
 def test_a_client_from_the_import_needs_no_fixture(worker_id):
@@ -42,6 +51,9 @@ def test_other_key_services_are_refused():
     for other in (early_plugin.client, boto3.client("kms", endpoint_url=os.environ["OWN"])):
         with pytest.raises(pytest.fail.Exception, match="would reach"):
             other.create_key()
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(pytest.fail.Exception, match="would reach"):
+        patch.setenv("AWS_ENDPOINT_URL_KMS", os.environ["OWN"])
+        keystead_client.Tenants("tenant/").create("acme")
 """
 
 
@@ -51,22 +63,30 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_a_tenant_is_erased_with_a_receipt_and_another_keeps_its_data(folder: Path) -> None:
-    program = "python examples/tenants.py"
-    steps = read_transcript_steps(PAGE)
-    erasure = next(index for index, (command, _) in enumerate(steps) if " erase " in command)
-    before = [
-        (f"{program} sign-up other; echo kept | {program} encrypt other > other.enc; {program} sign-up other", []),
-        (f"{program} decrypt other < order.enc || echo refused", ["refused"]),
-        (f"{program} erase acme || echo refused", ["refused"]),
-    ]
-    after = [("keystead decrypt order.enc || echo erased", ["erased"]), ("keystead decrypt other.enc", ["kept"])]
-    with start_as_declared(PAGE, folder) as service:
+def test_the_guide_leads_from_sign_up_to_a_verified_statement(folder: Path) -> None:
+    programs = re.findall(r"as `(\w+\.py)`:\n\n```python\n(.*?)```", (REPOSITORY / GUIDE).read_text(), re.DOTALL)
+    for name, source in programs:
+        (folder / name).write_text(source)
+    (folder / "read.py").write_text(READ_CARD)
+    steps = read_transcript_steps(GUIDE)
+    steps += [("AWS_PROFILE=shop python read.py", ["NoKeyError"]), ("grep -c -F -f acme.arn erasure.txt", ["1"])]
+    with start_as_declared(GUIDE, folder) as service:
         service.stop()
     remove_delay_before_retirement(service.data)
-    with start_as_declared(PAGE, folder) as service:
-        DomainOperator(service).set_min_retirement_time(0)
-        run_transcript([*steps[:erasure], *before, steps[erasure], *after, *steps[erasure + 1 :]], folder)
+    with start_as_declared(GUIDE, folder):
+        run_transcript(steps, folder)
+
+
+def test_the_column_and_the_token_work_and_cannot_be_forged(service, folder: Path) -> None:
+    (folder / "keystead-data").symlink_to(service.data)
+    verify = "python examples/signed_token.py verify jwks.json"
+    forgeries = [
+        (f"sed 's/[.]e/.f/' user-7.jwt | {verify} 2>&1 | grep -o 'exceptions.InvalidSignatureError'", []),
+        ("grep -c 4111111111111111 payments.db || true", ["0"]),
+    ]
+    readme = re.findall(r"```python\n(.*?)```", (REPOSITORY / "README.md").read_text(), re.DOTALL)
+    (folder / "readme.py").write_text(readme[0])
+    run_transcript([*read_transcript_steps(PAGE), *forgeries, ("python readme.py", [])], folder)
 
 
 def test_parallel_tests_reach_only_their_own_service_whatever_the_shell_has_set(folder: Path) -> None:
@@ -80,7 +100,7 @@ def test_parallel_tests_reach_only_their_own_service_whatever_the_shell_has_set(
         ]
         *_, printed = run_in_one_shell([*settings, *pages.read_commands(PAGE, "Tests")], folder)
         assert select.select([own_service], [], [], 0)[0] == []
-    assert "10 passed" in printed[-1]
+    assert "12 passed" in printed[-1]
     directories = {Path(file.read_text()) for file in folder.glob("*.used")}
     assert len(directories) == 2
     assert not any(directory.exists() for directory in (*directories, folder / "own"))

@@ -94,7 +94,7 @@ def test_the_files_are_those_that_the_page_lists(dist: Path) -> None:
 
 
 def test_the_archives_have_what_an_installation_needs(dist: Path) -> None:
-    with zipfile.ZipFile(next(dist.glob("*.whl"))) as wheel:
+    with zipfile.ZipFile(next(dist.glob("keystead-*.whl"))) as wheel:
         assert {"keystead/__main__.py", "keystead/units/keystead.target"} <= set(wheel.namelist())
     with tarfile.open(next(dist.glob("*.tar.gz"))) as sdist:
         assert {"LICENSE", "requirements/run.lock"} <= {name.partition("/")[2] for name in sdist.getnames()}
@@ -120,7 +120,9 @@ def test_the_sbom_is_valid_and_lists_the_locked_packages(dist: Path) -> None:
     assert sbom["metadata"]["component"]["properties"] == [{"name": "keystead:commit", "value": commit}]
 
 
-@pytest.mark.parametrize(("omit", "count"), [("true", 4), ("rm *.tar.gz *.tgz *.json", 1)], ids=["all", "wheel"])
+@pytest.mark.parametrize(
+    ("omit", "count"), [("true", 5), ("rm *.tar.gz *.tgz *.json keystead_client-*", 1)], ids=["all", "wheel"]
+)
 def test_signed_files_are_verified(signed_release: Path, omit: str, count: int) -> None:
     result = run_in_shell(f"{omit}\n{VERIFY}", signed_release, signed_release.parent)
     assert result.returncode == 0, result.stderr
