@@ -24,8 +24,9 @@ PAGE = "examples/README.md"
 GUIDE = "docs/how-to/key-per-tenant.md"
 READ_CARD = """
 import keystead_client, pathlib
+blob = pathlib.Path("card.enc").read_bytes()
 try:
-    keystead_client.Tenants("tenant/").decrypt("acme", pathlib.Path("card.enc").read_bytes(), context={"column": "card"})
+    keystead_client.Tenants("tenant/").decrypt("acme", blob, context={"column": "card"})
 except keystead_client.NoKeyError as error:
     print(type(error).__name__)
 """
