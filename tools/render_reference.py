@@ -372,7 +372,7 @@ CLIENT_MODEL: Final = (
 
 def render_client_model() -> str:
     """Return the model that ``keystead client-model`` writes, with a line for each member."""
-    return json.dumps(build_service_model(), indent=1) + "\n"
+    return json.dumps(build_service_model(), indent=1, sort_keys=True) + "\n"
 
 
 if __name__ == "__main__":
