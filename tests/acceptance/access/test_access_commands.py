@@ -486,7 +486,8 @@ def test_a_refused_name_leaves_no_key(run, user: str) -> None:
     run(f"access import {user}.profile")
     said = run(f"key create other-{user} --profile {user} --description {user}", ExitStatus.REFUSED)
     assert f"{user}/*" in run(f"{read_last_advice(said)} --json")
-    assert user not in run("key list --json")
+    listed = json.loads(run("key list --json", None))  # other tests leave keys that root may not read
+    assert user not in {key["description"] for key in listed}
     created = json.loads(run(f"key create {user}/own --profile {user} --tag plan=free --json"))
     assert created["arn"] == json.loads(run(f"key show {user}/own --json"))["arn"]
     assert "plan" in run(f"key show {user}/own")

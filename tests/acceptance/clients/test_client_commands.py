@@ -133,12 +133,12 @@ def test_create_refuses_an_existing_name_and_changes_nothing(shell: Shell, clien
     assert client.request("ListKeyRotations", KeyId=key["id"])["Rotations"] == []
 
 
-def test_a_key_that_loses_the_race_for_its_name_is_discarded(shell: Shell, name: str, monkeypatch) -> None:
+def test_losing_the_race_for_a_name_leaves_no_key(shell: Shell, name: str, monkeypatch) -> None:
     monkeypatch.setattr(key_changes, "find_key", lambda *_: None)
     monkeypatch.setattr(key_list, "_SEARCH_PAGE_SIZE", 1)
     assert "already exists" in shell.run("key", "create", name, "--tag", f"x={name}", status=ExitStatus.REFUSED)
     listed = [(key["names"], key["state"]) for key in shell.read_json("key", "list", name)]
-    assert listed == [([name], "Enabled"), ([], "PendingDeletion")]
+    assert listed == [([name], "Enabled")]
 
 
 def test_show_omits_what_the_caller_may_not_read(shell: Shell) -> None:
