@@ -1,5 +1,6 @@
 """Tests of an application, with the throwaway Keystead of ``keystead_client.pytest_plugin``."""
 
+import boto3
 import pytest
 from botocore.client import BaseClient
 
@@ -14,11 +15,11 @@ def test_an_order_decrypts() -> None:
     assert tenants.decrypt("acme", tenants.encrypt("acme", b"3 anvils")) == b"3 anvils"
 
 
-def test_an_erased_tenant_has_no_orders() -> None:
-    """The tests may create and erase tenants."""
+def test_an_erased_tenant_has_no_orders(eraser: boto3.Session) -> None:
+    """Erasing takes separate credentials, as in production."""
     tenants.create("leaving")
     order = tenants.encrypt("leaving", b"3 anvils")
-    tenants.erase("leaving")
+    Tenants(prefix="tenant/", session=eraser).erase("leaving")
     with pytest.raises(NoKeyError):
         tenants.decrypt("leaving", order)
 

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import boto3
+import botocore.session
 import pytest
 from botocore.client import BaseClient
 
@@ -117,6 +118,24 @@ def keystead() -> str:
 def kms() -> BaseClient:
     """Return a KMS client."""
     return boto3.client("kms")
+
+
+@pytest.fixture(scope="session")
+def eraser(tmp_path_factory: pytest.TempPathFactory) -> boto3.Session:
+    """Return a session that may erase every tenant. As in production, the root user may not."""
+    folder = tmp_path_factory.mktemp("eraser")
+    policy, profile = folder / "policy.json", folder / "profile"
+    actions = ["keystead:ShredKey", "keystead:ShredAccountKey", "kms:DescribeKey"]
+    statement = {"Effect": "Allow", "Action": actions, "Resource": "*"}
+    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+    for arguments in (
+        ("principal", "put", "user/pytest-eraser", "--policy", str(policy)),
+        ("access", "grant", "pytest-eraser", "--output", str(profile)),
+    ):
+        subprocess.run([_find_program(), *arguments], check=True)  # noqa: S603
+    session = botocore.session.Session(profile="pytest-eraser")
+    session.set_config_variable("config_file", str(profile))
+    return boto3.Session(botocore_session=session)
 
 
 @pytest.fixture
