@@ -86,6 +86,7 @@ STEPS: dict[Step, Conditions] = {
     target_steps.lose_recovery_key: Conditions(_AUTOMATIC, _STOPS),
     target_steps.move_store: Conditions(_AUTOMATIC),
     copy_steps.take_extra_copies: Conditions(),
+    copy_steps.delete_old_copies: Conditions(_AUTOMATIC),
     copy_steps.copy_reverted_host: Conditions(_AUTOMATIC, _STOPS),
     mistake_steps.start_without_module_files: Conditions(obstacles=_STOPS),
     mistake_steps.lose_mount: Conditions(),

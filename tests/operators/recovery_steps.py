@@ -46,11 +46,14 @@ def renew_recovery_member(history: History) -> None:
 
 def drill(history: History) -> None:
     """Try each way back."""
-    operator = history.operator
-    command = "keystead backup drill --recovery-key recovery.key"
-    options = {BACKUP_ALONE: "", WITH_HSM: f" --device {history.site.device_file}"}
     for way in list_ways_back(history.host.read_status()):
-        operator.enter(command + options.get(way, f" --medium {way} --passphrase-file {PASSPHRASE_FILE}"))
+        history.operator.enter(format_drill_command(history, way))
+
+
+def format_drill_command(history: History, way: str) -> str:
+    options = {BACKUP_ALONE: "", WITH_HSM: f" --device {history.site.device_file}"}
+    secret = options.get(way, f" --medium {way} --passphrase-file {PASSPHRASE_FILE}")
+    return f"keystead backup drill --recovery-key {history.operator.recovery_key}{secret}"
 
 
 def rehearse(history: History) -> None:

@@ -64,6 +64,12 @@ def test_extra_copies_do_not_hide_a_revert(tmp_path):
 
 
 @pytest.mark.soak
+def test_deleting_old_copies_loses_no_key(tmp_path):
+    with create_operator(tmp_path, frozenset({Feature.AUTOMATIC_BACKUPS})) as operator, keep_promises(operator):
+        play_with_features(History(operator, Random(0)), [copy_steps.delete_old_copies])
+
+
+@pytest.mark.soak
 def test_a_restore_takes_the_moved_host_after_a_change_of_its_key_store(tmp_path):
     steps = [recovery_steps.move_data_directory, owner_steps.reconnect_key_store]
     with create_operator(tmp_path, frozenset({Feature.KEY_STORE})) as operator, keep_promises(operator):

@@ -18,6 +18,7 @@ from keystead.admin.backup.status.automatic_status import check_automatic_backup
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.cli.app import run_cli
 from keystead.errors import KeysteadError
+from keystead.host.exit_status import ExitStatus
 from tests.effort import choose_repetitions, use_random_seed
 from tests.operators.mounts import unmount
 from tests.simulators import backup_host, backup_pods
@@ -99,13 +100,14 @@ class Job(Files):
     def check(self) -> None:
         super().check()
         if not self.list_forgotten_files() and any(self.directory.glob("keystead-*")):
-            assert succeeds("backup", "drill", "--from", self.directory, *KEY, "--data", self.host.data)
+            status = run_cli(["backup", "drill", "--from", str(self.directory), *KEY, "--data", str(self.host.data)])
+            assert status == (ExitStatus.DONE if read_keys(self.host.data) <= self.last_keys else ExitStatus.WAITING)
             assert self.last_keys <= restore_keys("--from", self.directory, *KEY)
 
     def list_forgotten_files(self) -> list[Path]:
         """Return the files of which the command warns."""
         files = retention.read_backup_files(self.host.data.resolve(), self.directory, keep=1)
-        return [self.directory / name for name in retention.plan_retention(files, files.list_names()).forgotten]
+        return [self.directory / name for name in retention.plan_retention(files, files.list_names(), {}).forgotten]
 
     def move_forgotten_files(self) -> None:
         self.back_up()

@@ -222,16 +222,35 @@ def drill(  # noqa: PLR0913, options of a command
             min=0, max=36_500, help="Fail this region's check after this many days without a drill; 0 for 180."
         ),
     ] = None,
+    delete_old_copies: Annotated[
+        bool,
+        typer.Option(
+            "--delete-old-copies",
+            help="After a successful drill, open the backups that never expire, and delete each one whose live keys "
+            "the current backups have.",
+        ),
+    ] = False,
+    old_recovery_key: Annotated[
+        list[Path] | None,
+        typer.Option(metavar="FILE", help="A replaced recovery key that opens old copies. Can be repeated."),
+    ] = None,
+    yes: Annotated[
+        bool, typer.Option("--yes", help="Do not ask before deleting old copies. They are still compared.")
+    ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
 ) -> None:
     """Restore into a scratch directory and use the keys. Fails on any gap. By default, tests this host's target."""
     from keystead.admin.backup.restore.drill import run_drill
+    from keystead.admin.backup.restore.old_copies import parse_deletion_options
     from keystead.admin.backup.settings.continuous import parse_optional_target
     from keystead.admin.recovery.drill import load_key_opener
 
+    deletion = parse_deletion_options(
+        old_recovery_key or (), is_wanted=delete_old_copies, yes=yes, has_other_source=bool(source or backup_path)
+    )
     if record or interval_days is not None:
-        if any((recovery_key, source, s3_settings, backup_path, medium, passphrase_file, device)):
+        if any((recovery_key, source, s3_settings, backup_path, medium, passphrase_file, device, deletion)):
             raise UsageError("--record and --interval-days run no drill", "omit them, or the options of the drill")
         _change_drill_log(data, record or [], interval_days, as_json=as_json)
     if recovery_key is None:
@@ -241,8 +260,9 @@ def drill(  # noqa: PLR0913, options of a command
     if cluster := _get_cluster():
         from keystead.admin.backup.pods.drill import run_drill as drill_cluster
 
-        _finish(drill_cluster(cluster, replay, recovery_key, backup_path or (), open_keys, _DIALOG), as_json=as_json)
-    _finish(run_drill(data, replay, recovery_key, backup_path or (), open_keys, _DIALOG), as_json=as_json)
+        result = drill_cluster(cluster, replay, recovery_key, backup_path or (), open_keys, _DIALOG, deletion)
+        _finish(result, as_json=as_json)
+    _finish(run_drill(data, replay, recovery_key, backup_path or (), open_keys, _DIALOG, deletion), as_json=as_json)
 
 
 def _change_drill_log(data: Path, declared: list[str], interval_days: int | None, *, as_json: bool) -> NoReturn:
@@ -434,6 +454,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
 
     Stored objects and audit trails are not in a backup.
     """
+    from keystead.admin.backup.common.target_parts import refuse_part_of_target, refuse_unencrypted_source
     from keystead.host.restore_marker import mark_restore_begun
 
     cluster = None if dry_run else _get_cluster()
@@ -446,6 +467,7 @@ def restore(  # noqa: C901, PLR0913 - one for each option
     restore_into = None
     if source is not None:
         if archive is not None or changes_from is not None or recovery_key is None:
+            refuse_unencrypted_source(source)
             raise UsageError(
                 "options are missing or conflict",
                 "use --from with --recovery-key, and with no backup file or --changes-from",
@@ -480,8 +502,8 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         raise UsageError("--database is for a restore with --namespace", "omit it here, and give it to keystead init")
     if restore_into is not None:
         _finish(restore_into(data), as_json=as_json)
-    if archive is not None and presence.is_dir(archive):
-        raise UsageError(f"{archive} is a directory, not a backup file", "for a target, use --from with --recovery-key")
+    if archive is not None:
+        refuse_part_of_target(archive, recovery_key)
     if archive is None or recovery_key is not None or backup_path:
         raise UsageError(
             "options are missing or conflict", "use --from TARGET --recovery-key FILE, or only a backup file"

@@ -8,6 +8,7 @@ import msgspec
 
 from keystead.admin.backup.status.drill_status import find_kept_backups
 from keystead.admin.backup.status.earlier_status import describe_earlier_backups
+from keystead.admin.backup.status.lasting_copies import summarize_lasting_copies
 from keystead.admin.backup.status.target_status import describe_other_backups, find_unlisted_copies
 from keystead.backup.state import continuous_files
 from keystead.backup.state.drill_facts import DrillFacts
@@ -90,7 +91,8 @@ def describe_further_copies(
     """Name the backups that do not expire with this host's. A caller that lists the target itself can date those."""
     lines: list[str] = []
     lines += [finding.format_line() for finding in find_kept_backups(drills, state, data)]
-    lines += describe_earlier_backups(data)
+    lines += describe_earlier_backups(data, only_expiring=True)
+    lines += summarize_lasting_copies(data)
     for other in describe_other_backups(data):
         if not is_target_listed:
             lines.append(f"{other}, if from before the drop, until deleted")

@@ -20,7 +20,7 @@ SYMPTOMS_BY_CAUSES: Final = {
     "service-hanging:identity service-missing:identity unit-unreachable:identity": "identity-service-failing",
     "disk-unwritable": "module-trail-failing identity-trail-failing",
     "backup-target-missing": """continuous-backup-failing full-backup-failing full-backup-needed full-backup-overdue
-        backup-target-not-compared""",
+        backup-target-not-compared backup-target-unlisted""",
     "continuous-backup-failing:target-full": "full-backup-failing:target-full",
     "changes-lost": "continuous-backup-failing:database-lacks-changes full-backup-failing:database-lacks-changes",
     "changes-lost continuous-backup-failing": "clock-unconfirmed:backup",

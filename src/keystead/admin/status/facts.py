@@ -12,7 +12,14 @@ import msgspec
 from keystead.admin.backup.common import stored_objects
 from keystead.admin.backup.common.advice import suggest_proved_backup
 from keystead.admin.backup.restore.start_advice import has_waiting_restore
-from keystead.admin.backup.status import automatic_status, continuous_status, coverage, full_status, read_back
+from keystead.admin.backup.status import (
+    automatic_status,
+    continuous_status,
+    coverage,
+    full_status,
+    lasting_copies,
+    read_back,
+)
 from keystead.admin.backup.status.full_status import BackupReport
 from keystead.admin.common.clone_checks import find_machine_warning
 from keystead.admin.common.differing_hosts import compare_with_hosts
@@ -182,6 +189,7 @@ class DatabaseFacts(msgspec.Struct, frozen=True, kw_only=True):
     last_backup: BackupReport | None = None
     version_dates: Mapping[int, int] = {}
     drills: DrillFacts | None = None
+    jobs: lasting_copies.Jobs = lasting_copies.Jobs()
     stream_reports: list[StreamReport] | None = None
     kmip_deletions: list[PendingObject] = []
     replication_findings: list[Finding] = []
@@ -499,9 +507,10 @@ async def _read_database(repository: str, data: Path) -> DatabaseFacts:
         used = await list_domain_keys_used_by_metadata(database)
         state, _ = _read_domain_state()  # after the keys, so that it has a domain key that was just added
         dates = {version: date for version, date in await database.fetch(SELECT_VERSION_DATES)}  # noqa: C416 - rows are not typed as pairs
-        drills = None
+        drills, jobs = None, lasting_copies.Jobs()
         with suppress(RepositoryError):  # an older schema lacks the table
             drills = await read_drill_facts(Path.cwd(), database)
+            jobs = await lasting_copies.read_jobs(database)
         if state is not None:
             key_problems += next_steps.find_unreadable_keys(used, state)
             last_backup = await full_status.read_backup_report(database, state, dates, drills)
@@ -516,6 +525,7 @@ async def _read_database(repository: str, data: Path) -> DatabaseFacts:
             last_backup=last_backup,
             version_dates=dates,
             drills=drills,
+            jobs=jobs,
             stream_reports=await read_stream_reports(database),
             kmip_deletions=kmip_deletions,
             replication_findings=await _check_replication(repository, database),
@@ -561,6 +571,7 @@ async def _read_backups(
     regions = await _read_backups_of_further_regions()
     if automatic is not None and database.drills is not None:
         warnings += coverage.find_object_store_warnings(directory, database.drills.log, HostClock().now())
+    warnings += lasting_copies.find_lasting_copies(directory, database.jobs)
     if endpoint.storage:
         warnings += stored_objects.find_outdated_copies(directory, HostClock().now())
     return BackupFacts(

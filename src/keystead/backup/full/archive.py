@@ -5,6 +5,7 @@ import io
 import os
 import tarfile
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import IO, Final
 
@@ -13,7 +14,7 @@ import msgspec
 from keystead.errors import ForbiddenError, FormatError, NotFoundError
 from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.service_names import ROOT_SECRET_FILE_PATTERN
-from keystead.primitives import age
+from keystead.primitives import age, presence
 
 MANIFEST_FILE: Final = "manifest.json"
 BACKUP_FORMAT_VERSION: Final = 1
@@ -140,6 +141,25 @@ def unpack_archive(archive: Path, directory: Path) -> Manifest:
         raise ForbiddenError(
             f"{archive} is damaged, or not a backup: {error}", "use another copy, or an older backup"
         ) from None
+
+
+def read_manifest_of_file(file: Path) -> Manifest | None:
+    """Return the unverified manifest of an unencrypted backup; None for anything else."""
+    with suppress(OSError, tarfile.TarError, msgspec.DecodeError, ValueError, EOFError):
+        if presence.is_file(file):
+            with (
+                _BoundedReader(io.FileIO(file)) as content,
+                tarfile.open(fileobj=content, mode="r:", tarinfo=_BoundedHeader) as tar,
+            ):
+                return _read_manifest(tar, iter(tar))
+    return None
+
+
+def find_unencrypted_files(directory: Path) -> dict[Path, Manifest]:
+    """Return the unencrypted backups in a directory, whatever their names, oldest first; raises OSError."""
+    files = [file for file in directory.iterdir() if file.suffix not in {".age", ".segment"}]
+    found = [(file, manifest) for file in files if (manifest := read_manifest_of_file(file))]
+    return dict(sorted(found, key=lambda item: item[1].taken))
 
 
 def _extract_and_verify(tar: tarfile.TarFile, directory: Path, database: Path | None = None) -> Manifest:

@@ -2,7 +2,7 @@
 
 import sqlite3
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import Final
 
@@ -19,7 +19,7 @@ from keystead.backup.state.state_files import (
 )
 from keystead.core.backup.catalog import INCIDENTAL_ORDER_PREFIX, BackupPolicy
 from keystead.core.backup.comparison import Verdict
-from keystead.core.backup.drills import Drill
+from keystead.core.backup.drills import Drill, FailedDrill
 from keystead.core.backup.notices import Notice, OwnNotices
 from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT, NULL_SEGMENT_REFERENCE, derive_stream_id
 from keystead.core.domain.state import DomainState
@@ -60,15 +60,31 @@ def read_state_file[T](data: Path, name: str, kind: type[T]) -> T | None:
 
 def write_state_file(data: Path, name: str, content: object) -> None:
     """Replace a file in the coordinator's directory, which may belong to another user; raises OSError."""
+    with _open_state_directory(data) as directory_fd:
+        open_directories.write_owner_only_file(directory_fd, name, msgspec.json.encode(content))
+
+
+def _open_state_directory(data: Path) -> AbstractContextManager[int]:
     if data == pods.COMMAND_DATA_DIRECTORY:  # which has only a link to that directory
         data = production.STATE_DIRECTORY
-    with open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE) as directory_fd:
-        open_directories.write_owner_only_file(directory_fd, name, msgspec.json.encode(content))
+    return open_directories.open_or_create_directory(data / service_names.COORDINATOR_SERVICE)
 
 
 def read_drills(data: Path) -> list[Drill]:
     """Return the last successful drill of each way back that was tried on this host; raises OSError."""
     return read_state_file(data, state_files.DRILLS_FILE, list[Drill]) or []
+
+
+def read_failed_drill(data: Path) -> FailedDrill | None:
+    """Return the last drill that has failed on this host, unless one has succeeded since; raises OSError."""
+    return read_state_file(data, state_files.FAILED_DRILL_FILE, FailedDrill)
+
+
+def forget_failed_drill(data: Path) -> None:
+    """Record that a drill has succeeded since; raises OSError."""
+    if read_failed_drill(data) is not None:
+        with _open_state_directory(data) as directory_fd:
+            open_directories.remove_files(directory_fd, [state_files.FAILED_DRILL_FILE])
 
 
 def read_foreign_origin(data: Path) -> Origin | None:

@@ -35,6 +35,7 @@ NEWER_USERS_TIME_FILE: Final = "continuous-backup.newer-users"
 CA_BUNDLE_FILE: Final = "continuous-backup.ca-bundle"
 PREDECESSORS_FILE: Final = "continuous-backup.predecessors"
 DRILLS_FILE: Final = "drills"
+FAILED_DRILL_FILE: Final = "failed-drill"
 NOTICE_FILES: Final = frozenset({OWN_NOTICES_FILE, NEWER_NOTICE_FILE})
 HOST_ONLY_FILES: Final = NOTICE_FILES | {
     NEWER_USERS_NAME,
@@ -48,6 +49,7 @@ HOST_ONLY_FILES: Final = NOTICE_FILES | {
     UPLOAD_REQUEST_FILE,
     READ_BACK_REQUEST_FILE,
     DRILLS_FILE,
+    FAILED_DRILL_FILE,
 }
 """Left out of full backups, so that a restored copy never writes to the target of the original."""
 

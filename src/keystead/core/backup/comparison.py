@@ -51,6 +51,8 @@ class Directory(msgspec.Struct, frozen=True):
     error: str = ""
     """Why the other fields may be outdated."""
     first_seen: int = 0
+    is_unlisted: bool = False
+    """Whether ``error`` is that of listing it."""
 
 
 class Records(msgspec.Struct, frozen=True, kw_only=True):

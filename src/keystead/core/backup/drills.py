@@ -30,6 +30,13 @@ class Drill(msgspec.Struct, frozen=True):
     """Whether the operator chose that backup with ``--backup``."""
 
 
+class FailedDrill(msgspec.Struct, frozen=True):
+    """A drill of the newest backup with a current recovery key, which has failed because of the backup."""
+
+    time: int
+    reason: str
+
+
 class DrillLog(msgspec.Struct, frozen=True):
     """What an installation knows of its drills."""
 

@@ -19,7 +19,7 @@ class EarlierBackup(msgspec.Struct, frozen=True):
     last_segment: int
     """Where its stream ended then. A later segment shows that the original went on."""
     is_superseded: bool
-    """Whether the restore has shown that its result has every key version of that stream."""
+    """Whether the restore has shown that it has left out nothing of that stream."""
 
     @property
     def path(self) -> str:

@@ -7,7 +7,9 @@ from typing import Final, NamedTuple
 
 NAME_GLOB: Final = "keystead-[0-9]*T[0-9]*Z*"
 _TIME_FORMAT: Final = "keystead-%Y%m%dT%H%M%SZ"
-_NAME_PATTERN: Final = re.compile(r"(?P<time>keystead-\w+)\.(?:(?P<domain>[0-9a-f]+)-[0-9]+(?:-[0-9a-f]+)?\.)?.+")
+_NAME_PATTERN: Final = re.compile(
+    r"(?P<time>keystead-\w+)\.(?:(?P<domain>[0-9a-f]+)-(?P<epoch>[0-9]+)(?:-[0-9a-f]+)?\.)?.+"
+)
 
 
 class JobFileName(NamedTuple):
@@ -17,6 +19,7 @@ class JobFileName(NamedTuple):
     """In milliseconds since the Unix epoch, rounded down to a second."""
     domain_prefix: str
     """Empty in the unencrypted backups of version 0.8."""
+    epoch: int = 0
 
 
 def format_ending(domain_prefix: str, epoch: int, place: str, suffix: str) -> str:
@@ -35,7 +38,7 @@ def parse_name(name: str) -> JobFileName | None:
         with suppress(ValueError):
             moment = datetime.strptime(match["time"], _TIME_FORMAT).replace(tzinfo=UTC)
             if moment.year < MAXYEAR:  # otherwise the next file may have no later name
-                return JobFileName(int(moment.timestamp()) * 1000, match["domain"] or "")
+                return JobFileName(int(moment.timestamp()) * 1000, match["domain"] or "", int(match["epoch"] or 0))
     return None
 
 

@@ -19,6 +19,8 @@ class BackupSecrets(msgspec.Struct, frozen=True):
     recipients: tuple[str, ...] = ()
     openers: tuple[tuple[str, ...], ...] = ()
     """For each way to the domain keys, ``ROOT_SECRETS`` or the IDs of the members of which any one is enough."""
+    sha256: str = ""
+    """Of an extra copy as it was tested. Empty in the records of versions up to 0.12, and in those of a restore."""
 
 
 class KeptBackup(NamedTuple):

@@ -17,6 +17,7 @@ from keystead.persistence.keys.held_keys import read_clock_record
 _LOG_ROW: Final = "drills"
 _REPLACED_KEYS_ROW: Final = "replaced-recovery-keys"
 _DIRECTORY_ROWS: Final = "copy-directory"
+_EARLIER_DIRECTORY_ROWS: Final = "job-directory"
 _SELECT_NAMES: Final = "SELECT name FROM registers WHERE name LIKE ?"
 _SELECT_ROWS: Final = "SELECT CAST(content AS BLOB) FROM registers WHERE name LIKE ?"
 _LOCK_ROW: Final = "UPDATE registers SET generation = 0 WHERE name = ?"
@@ -24,6 +25,12 @@ _REPLACE_ROW: Final = """
 INSERT INTO registers (name, generation, content) VALUES (?, 0, ?)
 ON CONFLICT (name) DO UPDATE SET content = excluded.content
 """
+
+
+class _EarlierDirectory(msgspec.Struct, frozen=True):
+    """The record of a job's directory that version 0.11 wrote."""
+
+    path: str
 
 
 async def read_drill_log(database: Queries) -> tuple[DrillLog, int]:
@@ -73,6 +80,13 @@ async def read_backups_by_directory(database: Queries) -> dict[str, list[BackupS
         paths = await _read_rows(database, f"{_DIRECTORY_ROWS}/{job}", bytes)
         found.setdefault(os.fsdecode(b"".join(paths)), []).extend(await read_job_backups(database, job))
     return found
+
+
+async def read_job_directories(database: Queries) -> list[str]:
+    """Return each directory that an extra copy was written to; raises RepositoryError."""
+    paths = [os.fsdecode(path) for path in await _read_rows(database, f"{_DIRECTORY_ROWS}/%", bytes)]
+    paths += [row.path for row in await _read_rows(database, f"{_EARLIER_DIRECTORY_ROWS}/%", _EarlierDirectory)]
+    return sorted(set(paths))
 
 
 async def write_job_backups(database: Database, job: str, directory: Path, backups: Sequence[BackupSecrets]) -> None:

@@ -25,6 +25,7 @@ from keystead.admin.backup.status import (
     coverage,
     drill_status,
     full_status,
+    lasting_copies,
     target_status,
 )
 from keystead.admin.cluster.kubectl import Cluster, Pod
@@ -57,7 +58,7 @@ from keystead.backup.state.rollback_advice import advise_on_forgotten_users
 from keystead.core import metrics
 from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.comparison import Comparison, Directory, Relation, Verdict
-from keystead.core.backup.drills import DrillLog
+from keystead.core.backup.drills import DrillLog, FailedDrill
 from keystead.core.backup.last_backups import KeptBackup
 from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.stream_reports import StreamReport
@@ -362,10 +363,17 @@ def break_automatic_backups() -> Iterator[Finding]:
         comparison = Comparison({"FILE": Verdict.UNRECORDED}, {"STREAM": relation})
         found = TargetReport("TARGET", "OWN", NOW, {"STREAM": Directory(last_segment=1)}, "REASON", comparison)
         policy = SimpleNamespace(harmless_streams={"STREAM": segment} if segment else {})
-        with supply(target_status, read_target_report=found, read_policy=policy):
+        with supply(target_status, read_target_report=found, read_policy=policy, _find_listing_errors={}):
             yield from target_status.find_target_findings(DATA)
     with supply(target_status, read_target_report=found, read_policy=policy, _list_stray_files=["FILE"]):
         yield from target_status.find_rivals(DATA)
+    with supply(target_status, read_target_report=found, _find_listing_errors={"TARGET": "REASON"}):
+        yield from target_status.find_listing_problems(DATA)
+    with supply(drill_status, read_failed_drill=FailedDrill(NOW, "REASON")):
+        yield from drill_status.find_failed_drill(DATA, [])
+    copies = [lasting_copies.LastingCopy("TARGET", "FILE")]
+    with supply(lasting_copies, list_lasting_copies=copies, read_policy=policy):
+        yield from lasting_copies.find_lasting_copies(DATA, lasting_copies.Jobs())
     record = unfinished_change._Record(BackupChoices("", ("KEY",)), ("backup", "recipient", "remove", "KEY"))
     with supply(unfinished_change, _read_record=record):
         yield unfinished_change.find_unfinished_change(DATA)

@@ -6,12 +6,15 @@ import shutil
 import pytest
 
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
+from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.backup.state import continuous_files
 from keystead.backup.target.targets import DirectoryTarget
+from keystead.host.exit_status import ExitStatus
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow
 site, host = backup_host.site, backup_host.host
+SHIPPING = ContinuousBackupReport(0, failing=False, needs_full_backup=False, host_rolled_back=False)
 
 
 def list_findings_after_an_hour(host):
@@ -144,8 +147,8 @@ def test_a_replaced_host_that_returns_fails_both_checks_until_one_directory_is_m
 def test_an_error_does_not_settle_two_histories(site, host, monkeypatch):
     successor = site.restore_host("successor").set_up()
     list_findings_after_an_hour(host)
-    fail_calls(monkeypatch, "list_names", lambda path: successor.stream in path.parents)
-    assert list_findings_after_an_hour(host) == {"backup-histories-diverged", "backup-target-not-compared"}
+    fail_calls(monkeypatch, "list_names", lambda path: path.is_relative_to(successor.stream))
+    assert list_findings_after_an_hour(host) == {"backup-histories-diverged", "backup-target-unlisted"}
 
 
 def test_a_host_from_before_the_setup_finds_its_other_history(site, host):
@@ -175,7 +178,7 @@ def test_a_directory_that_fails_a_drill_fails_the_check_until_an_operator_rules_
     file.unlink()
     assert not list_findings_after_an_hour(host)
     site.drill("--data", host.data, status=1)
-    assert list_findings_after_an_hour(host) == {"backup-directory-unknown"}
+    assert list_findings_after_an_hour(host) == {"backup-directory-unknown", "drill-failed"}
     site.drill("--data", host.data, "--backup", host.stream.name)
     assert not list_findings_after_an_hour(host)
 
@@ -212,10 +215,27 @@ def test_joined_hosts_and_other_installations_are_no_finding(site, host):
     assert not list_findings_after_an_hour(host)
 
 
-def test_a_target_that_may_not_be_listed_keeps_working(host, monkeypatch):
+def test_a_target_that_cannot_be_listed_gets_backups_but_fails_the_check_like_a_drill(site, host, monkeypatch):
     fail_calls(monkeypatch, "list_children")
     assert [host.back_up(keep=1, keep_days=0)] == list(host.stream.glob("*.age"))
-    assert list_findings_after_an_hour(host) == {"backup-target-not-compared"}
+    assert list_findings_after_an_hour(host) == {"backup-target-unlisted"}
+    assert not check_automatic_backups(host.data, SHIPPING)[0].restorable
+    site.drill("--data", host.data, status=ExitStatus.UNREACHABLE)
+
+
+def test_anything_that_is_named_like_a_stream_must_be_listed_too(site, host):
+    (site.target / ("0" * 32)).touch()
+    assert list_findings_after_an_hour(host) == {"backup-target-unlisted"}
+    site.restore(status=ExitStatus.REFUSED)
+
+
+def test_a_target_that_only_the_coordinator_may_not_list_is_a_note(host, monkeypatch):
+    with monkeypatch.context() as patch:
+        fail_calls(patch, "list_children")
+        list_findings_after_an_hour(host)
+    report, problems, warnings = check_automatic_backups(host.data, SHIPPING)
+    assert (report.restorable, problems) == (True, [])
+    assert "backup-target-not-compared" in {finding.code for finding in warnings}
 
 
 def test_a_restore_names_the_good_backup_before_those_that_failed(site, host):

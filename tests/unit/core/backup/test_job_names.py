@@ -13,7 +13,7 @@ def test_a_name_says_what_was_put_into_it(is_of_version_0_8, suffix):
         f".0123abcd-17{suffix}" if is_of_version_0_8 else job_names.format_ending("0123abcd", 17, "89abcdef", suffix)
     )
     name = job_names.format_name(1_800_000_000_999, ending)
-    assert job_names.parse_name(name) == JobFileName(1_800_000_000_000, "0123abcd")
+    assert job_names.parse_name(name) == JobFileName(1_800_000_000_000, "0123abcd", 17)
     assert job_names.is_of_other_domain(name, "fedc" * 16)
     assert not job_names.is_of_other_domain(name, "0123abcd" * 8)
 

@@ -11,6 +11,7 @@ from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.backup.full import encrypted_file
 from keystead.backup.full.encrypted_file import Description, OpenedHeader
 from keystead.backup.state import full_files
+from keystead.backup.target.listing import list_files
 from keystead.backup.target.locations import open_target
 from keystead.backup.target.targets import BackupTarget, SegmentStore, StoredSegment, parse_segment_number
 from keystead.core.backup.segments import derive_stream_id
@@ -89,6 +90,8 @@ class Stream(msgspec.Struct, frozen=True):
     directory: DirectorySnapshot | None = None
     """None if no segments follow the backups."""
     last_segment: StoredSegment | None = None
+    is_at_top: bool = False
+    """Whether the source has no directory for it, as when that directory is itself the source."""
 
     @property
     def newest(self) -> Description:
@@ -160,7 +163,9 @@ def survey_target(source: ReplayOptions, identity: age.Identity, dialog: Dialog 
     survey = Survey()
     directories = dict(_list_directories(source, survey))
     found: dict[tuple[str, str], list[FoundBackup]] = {}
-    files = [(parent, name) for parent, one in directories.items() for name in one.names if _is_backup(parent, name)]
+    files = [(parent, name) for parent, one in directories.items() for name in one.names]
+    if not is_single_file(source):
+        files = [file for file in files if _is_backup(*file)]
     for parent, name in show_progress(files, dialog, "found {} backups".format):
         if backup := _open_backup(directories[parent], parent, name, identity, survey):
             found.setdefault((_identify_stream(backup.description), backup.description.domain), []).append(backup)
@@ -172,9 +177,10 @@ def survey_target(source: ReplayOptions, identity: age.Identity, dialog: Dialog 
         if start is None or is_single_file(source):
             survey.streams.append(Stream(stream_id, backups))
             continue
-        directory = directories.get(stream_id) or DirectorySnapshot(directories[""], [])
+        directory = directories.get(stream_id, directories[""])
         store = SegmentStore(directory, start.stream_key)
-        survey.streams.append(Stream(stream_id, backups, directory, store.read_newest(store.list_numbers(0))))
+        last_segment = store.read_newest(store.list_numbers(0))
+        survey.streams.append(Stream(stream_id, backups, directory, last_segment, stream_id not in directories))
     errors = [error for directory in directories.values() for error in directory.errors.values()]
     if errors and not survey.streams:
         raise errors[-1]
@@ -210,25 +216,23 @@ def _list_directories(source: ReplayOptions, survey: Survey) -> Iterator[tuple[s
         file = Path(source.target).resolve()
         yield "", DirectorySnapshot(open_target(str(file.parent), None, ""), [file.name])
         return
-    target = source.open_directory("")
-    children = sorted(target.list_children())
-    root = DirectorySnapshot(target, [name for name in children if name.endswith(full_files.CIPHERTEXT_SUFFIX)])
+    listing = list_files(source.open_directory)
+    # A copy of one stream's directory has its segments here.
+    names = [name for name in listing.children if _is_backup("", name) or parse_segment_number(name)]
+    root = DirectorySnapshot(source.open_directory(""), names)
     yield "", root
-    for child in filter(full_files.STREAM_ID_PATTERN.fullmatch, children):
-        directory = source.open_directory(child)
-        try:
-            snapshot = DirectorySnapshot(directory, list(directory.list_names("")))
-        except (OSError, PeerUnavailable) as error:
-            root.skip(child, error)
-            survey.closed[child] = ClosedDirectory(None, f"cannot be read ({error})")
-            continue
+    for child, error in listing.errors.items():
+        root.skip(child, error)
+        survey.closed[child] = ClosedDirectory(None, f"cannot be read ({error})")
+    for child, names in listing.names.items():
+        snapshot = DirectorySnapshot(source.open_directory(child), names)
         if snapshot.last_number or any(_is_backup(child, name) for name in snapshot.names):
             survey.closed[child] = ClosedDirectory(snapshot.last_number, "has changes but no intact full backup")
         yield child, snapshot
 
 
 def _is_backup(parent: str, name: str) -> bool:
-    return not parent or bool(full_files.NAME_PATTERN.fullmatch(name))
+    return bool(full_files.NAME_PATTERN.fullmatch(name)) if parent else name.endswith(full_files.CIPHERTEXT_SUFFIX)
 
 
 def _open_backup(

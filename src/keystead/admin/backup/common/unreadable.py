@@ -18,8 +18,10 @@ def find_missing_end(survey: Survey, stream: Stream, uploaded: int = 0) -> Itera
         yield f"the newest changes are gone: {stream.id}/{format_segment_name(expected)} is missing, damaged or forged"
     # A full backup can have changes that no segment before it has.
     last_read = max(stream.newest.name, full_files.format_backup_name(reached, 0))
+    # A stream's directory may have been given by itself.
+    parent = "" if stream.is_at_top else f"{stream.id}/"
     for path, reason in survey.rejected.items():
-        if path.startswith(stream.id) and path > f"{stream.id}/{last_read}":
+        if path.startswith(f"{parent}{full_files.NAME_PREFIX}") and path > f"{parent}{last_read}":
             yield f"{path} may have later changes: {reason}"
 
 

@@ -20,7 +20,7 @@ _PIPE_LOCK: Final = threading.Lock()
 
 
 class _VolumeDirectory:
-    """The reading methods of a ``BackupTarget``. They raise PeerUnavailable."""
+    """The methods of a ``BackupTarget`` that read and delete. They raise PeerUnavailable."""
 
     def __init__(self, directory: PodDirectory) -> None:
         self._directory = directory
@@ -43,6 +43,9 @@ class _VolumeDirectory:
                 return
             yield piece
 
+    def remove(self, name: str) -> None:
+        self._call(_remove, name)
+
     def _call[T](self, function: Callable[..., T], *arguments: Any) -> T:  # noqa: ANN401 - those of the function
         try:
             with _PIPE_LOCK:
@@ -57,6 +60,10 @@ def _list_names(directory: Path, after: str) -> list[str]:
 
 def _read_start(directory: Path, name: str, max_bytes: int) -> bytes | None:
     return DirectoryTarget(directory).read(name, max_bytes)
+
+
+def _remove(directory: Path, name: str) -> None:
+    DirectoryTarget(directory).remove(name)
 
 
 def _read_piece(directory: Path, name: str, offset: int) -> bytes:

@@ -157,6 +157,10 @@ def _list_stream(copy: Path, source: ReplayOptions) -> DirectorySnapshot:
     directory = open_target(source.target, source.s3, stream_id, MAX_S3_ATTEMPTS)
     with convert_target_errors(source), suppress(FileNotFoundError):  # the replay reports a missing directory
         return DirectorySnapshot(directory, list(directory.list_names("")))
+    with suppress(OSError):  # this may be a copy of the stream's directory under another name
+        copied = DirectorySnapshot(source.open_directory(""), list(source.open_directory("").list_children()))
+        if copied.last_number:
+            return copied
     return DirectorySnapshot(directory, [])
 
 

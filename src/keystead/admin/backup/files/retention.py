@@ -5,6 +5,7 @@ replaced by a backup of this one. Neither is a file that the database has forgot
 because it may have the only copy of a key.
 """
 
+import hashlib
 import os
 import shutil
 from collections.abc import Mapping, Sequence
@@ -32,10 +33,11 @@ from keystead.core.domain.state import DomainState
 from keystead.errors import OperatorError, RepositoryError, UnreachableError
 from keystead.host import service_names
 from keystead.host.data_directory import find_shared_services_directory, locate_repository
+from keystead.host.exit_status import ExitStatus
 from keystead.host.output_file import TEMPORARY_NAME
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.system import HostClock
-from keystead.output.result import Remark
+from keystead.output.result import Remark, Result
 from keystead.persistence.database import Database
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.history import journal
@@ -118,16 +120,32 @@ def read_backup_files(data: Path, directory: Path, keep: int | None) -> BackupFi
         raise UnreachableError(f"cannot read the database: {error}", step) from None
 
 
-def plan_retention(files: BackupFiles, present: Sequence[str]) -> RetentionPlan:
-    """Decide about the ``present`` backups, which are sorted by age."""
+def compare_with_records(files: BackupFiles, present: Sequence[str]) -> dict[str, bool]:
+    """Read back the files that ``keep`` may count, and return whether each has the digest in its record."""
+    own = [name for name in present if files.keep and name.endswith(files.own_ending) and name in files.records]
+    digests = {name: files.records[name].sha256 for name in own}
+    return {name: _hash_file(files.directory / name) == digest for name, digest in digests.items() if digest}
+
+
+def _hash_file(path: Path) -> str:
+    with suppress(OSError), path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+    return ""
+
+
+def plan_retention(files: BackupFiles, present: Sequence[str], matches: Mapping[str, bool]) -> RetentionPlan:
+    """Decide about the ``present`` backups, which are sorted by age. Only those count for which ``matches`` is true."""
     if not files.keep:
         return RetentionPlan()
     own = [name for name in present if name.endswith(files.own_ending)]
     others = [name for name in present if name not in own and not job_names.is_of_other_domain(name, files.domain)]
     recorded = {name: files.superseded[name] for name in others if name in files.superseded}
     recorded |= {name: files.records[name] for name in own if name in files.records}
-    beyond_limit = list(recorded)[: -files.keep]
-    last_backups = select_last_backups(list(recorded.values()), files.drills)
+    counted = [name for name in recorded if matches.get(name)]
+    beyond_limit = list(recorded)[: list(recorded).index(counted[-files.keep])] if len(counted) >= files.keep else []
+    # A file that cannot be compared, or cannot be read just now, may still be the last that an old secret opens.
+    last_backups = select_last_backups([recorded[name] for name in counted], files.drills)
+    last_backups = list(dict.fromkeys([*last_backups, *select_last_backups(list(recorded.values()), files.drills)]))
     staying = {backup.file for backup in last_backups}
     return RetentionPlan(
         delete=[name for name in beyond_limit if name not in staying],
@@ -152,7 +170,10 @@ def choose_new_name(files: BackupFiles) -> str:
 def make_room(files: BackupFiles, size: int, builder: ResultBuilder) -> None:
     """Apply ``keep`` ahead of a backup of this size if it may not fit, so that a lower value frees a full directory."""
     if shutil.disk_usage(files.directory).free < 2 * size:
-        _delete_files(files, plan_retention(files, files.list_names()), builder)
+        present = files.list_names()
+        # Files without a digest count here, because otherwise no file that has one might ever fit.
+        matches = dict.fromkeys(present, True) | compare_with_records(files, present)
+        _delete_files(files, plan_retention(files, present, matches), builder)
 
 
 def record_file(files: BackupFiles, new: BackupSecrets) -> BackupFiles:
@@ -184,9 +205,15 @@ def _select_single_files(recorded: Sequence[BackupSecrets], directory: Path) -> 
 
 def apply_retention(files: BackupFiles, new: BackupSecrets, state: DomainState, builder: ResultBuilder) -> None:
     """Delete all but the ``keep`` newest backups, and say which others stay."""
-    plan = plan_retention(files, files.list_names())
+    present = files.list_names()
+    matches = compare_with_records(files, present)
+    plan = plan_retention(files, present, matches)
     _delete_files(files, plan, builder)
     _delete_partial_files(files)
+    for name in (name for name, is_intact in matches.items() if not is_intact):
+        what = f"warning: {files.directory / name} is damaged or unreadable, so --keep has not counted it"
+        status = ExitStatus.FAILED if name == new.file else ExitStatus.DONE
+        builder.add(Result(headlines=[Remark(what, ["check the disk"])], status=status))
     for kept in plan.kept:
         condition, step = explain_release(kept, DrillFacts(recipients=new.recipients), state, files.data)
         builder.add_remarks([Remark(f"kept: {files.directory / kept.file}, until {condition}: {step}")])

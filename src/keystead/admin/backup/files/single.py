@@ -168,7 +168,9 @@ def _encrypt_and_test(data: Path, scratch: Scratch, keys: WriterKeys, name: str,
 
 
 def _record_and_expire(files: retention.BackupFiles, copy: _TestedCopy, target: Path, builder: ResultBuilder) -> None:
-    secrets = replace(copy.entry.secrets, file=target.name, has_way_back=copy.can_replace_earlier)
+    secrets = replace(
+        copy.entry.secrets, file=target.name, has_way_back=copy.can_replace_earlier, sha256=copy.entry.sha256
+    )
     try:
         files = retention.record_file(files, secrets)
         if copy.entry.proof is not Proof.FAILED:

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import cast
@@ -13,16 +13,19 @@ from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.common.volume_target import open_target_of_pods
 from keystead.admin.backup.restore import drill
+from keystead.admin.backup.restore.old_copies import DeletionOptions, delete_old_copies
 from keystead.admin.backup.restore.options import RestoreOptions
 from keystead.admin.backup.restore.region import HostKnowledge
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message, Pipe
+from keystead.admin.cluster.pod_directory import call_at, open_pod_directory
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.create import require_installation
 from keystead.backup.state.continuous_files import read_policy
 from keystead.backup.state.plan import read_bucket_certificates
 from keystead.backup.state.state_files import S3Settings
 from keystead.core.backup.drills import Drill
+from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import pods
 from keystead.output.result import Dialog, Result
@@ -76,6 +79,7 @@ def run_drill(
     backups: Sequence[str],
     open_keys: KeyOpener | None,
     dialog: Dialog,
+    deletion: DeletionOptions | None = None,
 ) -> Result:
     """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore."""
     identity = recovery_keys.read_recovery_key(recovery_key)
@@ -86,6 +90,13 @@ def run_drill(
         expected = _ask_for_expectation(pipe, "" if source is None else source.target, dialog)
     known = {expected.domain: expected.knowledge}
     open_own_target = partial(open_target_of_pods, cluster, expected.target, expected.s3, expected.certificates)
+    fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
+
+    def record_failure(_domain: str, reason: str) -> None:
+        if expected.knowledge.uploaded:
+            with suppress(OperatorError), open_pod_directory(cluster, coordinator) as directory:
+                call_at(directory, drill.record_failed_drill, fingerprint, list(backups), reason)
+
     with (
         ResultBuilder(dialog) as builder,
         nullcontext(source) if source else open_own_target() as opened,
@@ -94,11 +105,15 @@ def run_drill(
         options = RestoreOptions(
             source=opened, recovery_key=recovery_key, backups=backups, open_keys=open_keys, memory=memory
         )
-        drilled = drill.drill_target(options, identity, known, expected.domain, builder)
+        drilled = drill.drill_target(options, identity, known, expected.domain, builder, record_failure)
         if drilled and (expected.knowledge.uploaded or not expected.target):
-            record = DrillRecord(recovery_keys.compute_fingerprint(identity.recipient), drilled[expected.domain])
+            record = DrillRecord(fingerprint, drilled[expected.domain].drill)
             with cluster.connect(pod, service_names.COORDINATOR_SERVICE) as pipe:
                 pipe.call(record, bool)
+        if deletion is not None:
+            with open_pod_directory(cluster, coordinator) as directory:
+                current = [(directory, region.result) for region in drilled.values()]
+                delete_old_copies(current, options, identity, deletion, builder)
     return builder.result
 
 

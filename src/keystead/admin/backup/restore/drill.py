@@ -7,7 +7,7 @@ from contextlib import chdir, contextmanager, suppress
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,9 +18,11 @@ from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.restore import contents
 from keystead.admin.backup.restore.from_target import list_domains, restore_regions
-from keystead.admin.backup.restore.options import RestoreOptions
+from keystead.admin.backup.restore.old_copies import DeletionOptions, delete_old_copies
+from keystead.admin.backup.restore.options import MissingBackupsError, RestoreOptions, UnusableBackupsError
 from keystead.admin.backup.restore.region import HostKnowledge
 from keystead.admin.backup.restore.report import RestoreReport, describe_report
+from keystead.admin.backup.restore.unpacking import Candidate
 from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
 from keystead.admin.backup.status.drill_status import DRILL_OPTIONS
 from keystead.admin.backup.status.read_back import request_read_back
@@ -30,7 +32,7 @@ from keystead.backup.full.scratch import create_scratch
 from keystead.backup.state import continuous_files, state_files
 from keystead.backup.state.known_keys import remember_key_file
 from keystead.core.backup.catalog import Proof
-from keystead.core.backup.drills import NO_MEMBER, Drill, add_drills
+from keystead.core.backup.drills import NO_MEMBER, Drill, FailedDrill, add_drills
 from keystead.core.backup.histories import HostSettings
 from keystead.core.domain.state import DomainState
 from keystead.errors import OperatorError, RepositoryError, UsageError
@@ -46,9 +48,17 @@ from keystead.persistence.stores.drill_log import update_drill_log
 from keystead.primitives import age, presence
 
 UPLOAD_TIMEOUT_SECONDS: Final = 60.0
+_MAX_REASON_CHARACTERS: Final = 300
 _READ_DELAY_SECONDS: Final = 0.5
 _COPY_DELAY_SECONDS: Final = 3.0
 """Under systemd, the coordinator reads a copy of the identity store that is renewed every two seconds."""
+
+
+class DrilledRegion(NamedTuple):
+    """A region that a drill has restored. Its scratch directory is gone."""
+
+    drill: Drill
+    result: Candidate
 
 
 def run_drill(
@@ -58,6 +68,7 @@ def run_drill(
     backups: Sequence[str],
     open_keys: KeyOpener | None,
     dialog: Dialog,
+    deletion: DeletionOptions | None = None,
 ) -> Result:
     """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore."""
     source = source or require_own_target(data)
@@ -88,9 +99,10 @@ def run_drill(
     preferred = next(iter(directories), None) if is_own_target else None
     fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
     with ResultBuilder(dialog) as builder:
+        record_failure = partial(_record_failure, shipping, directories, fingerprint, backups)
         with _compare_after_failure(shipping):
-            drills = drill_target(options, identity, known, preferred, builder)
-        for domain, drill in drills.items():
+            drilled = drill_target(options, identity, known, preferred, builder, record_failure)
+        for domain, (drill, _) in drilled.items():
             is_of_job = "/" not in drill.backup or _read_settings(directories[domain]) is None
             if known[domain].uploaded or is_of_job:
                 builder.add(record_drill(directories[domain], fingerprint, drill))
@@ -99,6 +111,9 @@ def run_drill(
             doubts.append(f"the drill may have opened another host's backup, because {rival.format_line()}")
         if doubts:
             builder.add(Result(headlines=[Remark(f"warning: {doubt}") for doubt in doubts], status=ExitStatus.WAITING))
+        if deletion is not None:
+            current = [(directories[domain], region.result) for domain, region in drilled.items()]
+            delete_old_copies(current, options, identity, deletion, builder)
     return builder.result
 
 
@@ -124,6 +139,34 @@ def _find_installation(data: Path) -> tuple[dict[str, Path], list[str]]:
         return {}, [f"it is not known whether these are the backups of the installation in {data}: {error}"]
 
 
+def _record_failure(
+    shipping: Sequence[Path],
+    directories: Mapping[str, Path],
+    fingerprint: str,
+    backups: Sequence[str],
+    domain: str,
+    reason: str,
+) -> None:
+    # A result of another installation shows that the backups of the host's first region are not there.
+    data = directories.get(domain) or next(iter(directories.values()), None)
+    if data is not None and data in shipping:
+        with suppress(OSError):  # the drill's own error says more
+            record_failed_drill(data, fingerprint, list(backups), reason)
+
+
+def record_failed_drill(data: Path, fingerprint: str, backups: list[str], reason: str) -> None:
+    """Make the check fail, unless the drill was of an earlier backup or with another key; raises OSError."""
+    policy = continuous_files.read_policy(data)
+    if policy is not None and fingerprint in policy.recipients and (not backups or _is_newest_named(data, backups)):
+        failed = FailedDrill(HostClock().now(), reason[:_MAX_REASON_CHARACTERS])
+        continuous_files.write_state_file(data, state_files.FAILED_DRILL_FILE, failed)
+
+
+def _is_newest_named(data: Path, backups: Sequence[str]) -> bool:
+    catalog = continuous_files.read_catalog(data)
+    return catalog is not None and any(entry.path.startswith(tuple(backups)) for entry in catalog.entries[-1:])
+
+
 @contextmanager
 def _compare_after_failure(directories: Sequence[Path]) -> Iterator[None]:
     """Have the coordinators look at the target if the drill fails, so that the check does not pass for another hour."""
@@ -142,11 +185,22 @@ def drill_target(
     known: Mapping[str, HostKnowledge],
     preferred: str | None,
     builder: ResultBuilder,
-) -> dict[str, Drill]:
-    """Add the result of a drill, and return how it opened each known domain; raises OperatorError if it fails."""
-    with restore_regions(options, identity, create_scratch, known, preferred, builder.dialog) as (report, results):
-        builder.add(describe_report(report, HostClock().now()))
+    record_failure: Callable[[str, str], None],
+) -> dict[str, DrilledRegion]:
+    """Add the result of a drill, and return how it opened each known domain; raises OperatorError if it fails.
+
+    If the backups are at fault, ``record_failure`` gets the domain and the reason.
+    """
+    try:
+        with restore_regions(options, identity, create_scratch, known, preferred, builder.dialog) as (report, results):
+            builder.add(describe_report(report, HostClock().now()))
+    except (UnusableBackupsError, MissingBackupsError) as error:
+        record_failure(preferred or "", error.problem)
+        raise
     regions = [report, *report.regions]
+    for region, result in zip(regions, results.values(), strict=True):
+        for fault in result.outcome.faults[:1]:
+            record_failure(region.domain, fault)
     if report.gaps or report.damaged:
         raise OperatorError(
             "the drill failed",
@@ -161,10 +215,9 @@ def drill_target(
     builder.add_verdict(_judge_passed_drill(report, known))
     if not known:
         builder.add_remarks(_suggest_recording(regions, recovery_keys.compute_fingerprint(identity.recipient)))
-    states = {result.summary.manifest.domain: result.summary.state for result in results.values()}
     return {
-        region.domain: _build_drill(region, states[region.domain], options)
-        for region in regions
+        region.domain: DrilledRegion(_build_drill(region, result.summary.state, options), result)
+        for region, result in zip(regions, results.values(), strict=True)
         if region.domain in known
     }
 
@@ -174,6 +227,10 @@ def _judge_passed_drill(report: RestoreReport, known: Mapping[str, HostKnowledge
     regions = [report, *report.regions]
     if known and report.domain not in known:
         verdict = Remark("the drill found no gap in the other installation, but says nothing about this host")
+    elif stale := [name for region in regions for name in region.stale_keys]:
+        more = f" and {len(stale) - 1} more" * (len(stale) > 1)
+        step = "bring the copy up to date, and repeat the drill. To test an earlier state, name its file with --from"
+        verdict = Remark(f"the drill found no gap, but this copy lacks keys of this host: {stale[0]}{more}", [step])
     elif closed := [region for region in regions if region.proof is not Proof.PROVED]:
         where = f" in {', '.join(region.region for region in closed)}" if report.regions else ""
         kinds = {way.kind for region in closed for way in region.ways_back}
@@ -271,6 +328,9 @@ def record_drill(data: Path, fingerprint: str, drill: Drill | None) -> Result:
     try:
         drills = add_drills(continuous_files.read_drills(data), [drill])
         continuous_files.write_state_file(data, state_files.DRILLS_FILE, drills)
+        is_of_newest = "/" in drill.backup and (not drill.is_chosen or _is_newest_named(data, [drill.backup]))
+        if is_of_newest and drill.member != NO_MEMBER:
+            continuous_files.forget_failed_drill(data)
         asyncio.run(_share_drill(data, drill))
     except (OSError, OperatorError, RepositoryError) as error:  # a drill also works on a full or read-only disk
         warning = Remark(f"warning: status may not show this drill, because it cannot be recorded: {error}")

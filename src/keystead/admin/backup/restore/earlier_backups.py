@@ -15,13 +15,13 @@ from keystead.core.backup.last_backups import BackupSecrets
 
 
 def find_superseded_streams(keys: RestoredKeys, evidence: Sequence[Evidence], unpacker: Unpacker) -> Iterator[str]:
-    """Yield the IDs of the streams that could be read, and have no key version that the result may lack."""
+    """Yield the IDs of the streams that could be read, and have no key or change of one that the result may lack."""
     unread = {path.partition("/")[0] for path in unpacker.unread_segments}
     for stream_id in {found.stream.id for found in evidence} - unread:
         own = [found for found in evidence if found.stream.id == stream_id]
         is_damaged = any(backup.path in unpacker.damaged for backup in own[-1].stream.backups)
         lacking = keys.find_omissions(found.inventory for found in own)
-        if not (is_damaged or lacking.material or lacking.uncertain or lacking.unidentified):
+        if not (is_damaged or lacking.describe() or lacking.describe_uncertain()):
             yield stream_id
 
 
@@ -33,10 +33,13 @@ def record_earlier_backups(
     ``used`` are the secrets with which the restore has opened its result.
     """
     recorded = {backup.path: backup for backup in read_earlier_backups(restored)}
+    # What an earlier restore has left out is not compared again, so its verdict holds.
+    kept = {path for path, backup in recorded.items() if backup.secrets.recipients and not backup.is_superseded}
     for stream in streams:
         for backup in stream.backups:
             secrets = replace(used, file=_locate(stream, backup), taken=backup.description.taken)
-            recorded[secrets.file] = EarlierBackup(secrets, target, stream.last_number, stream.id in superseded)
+            is_superseded = stream.id in superseded and secrets.file not in kept
+            recorded[secrets.file] = EarlierBackup(secrets, target, stream.last_number, is_superseded)
     write_state_file(restored, EARLIER_BACKUPS_FILE, list(recorded.values()))
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from keystead.admin.backup.common import stored_objects, survey
+from keystead.admin.backup.common import stored_objects, survey, target_parts
 from keystead.admin.backup.common.memory_check import RESTORE, RESTORE_AGAINST, MemoryCheck
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.restore import adoption, contents, destination, summaries
@@ -143,12 +143,17 @@ def restore_regions(
             restore = RegionRestore(found, domain, options, unpacker, surroundings)
             if not reports or restore.has_backup:
                 result = restore.choose()
-                results[REGIONS_DIRECTORY / region if reports else Path()] = result
-                reports.append(restore.complete(result, known.get(domain, HostKnowledge())))
+                report, outcome = restore.complete(result, known.get(domain, HostKnowledge()))
+                results[REGIONS_DIRECTORY / region if reports else Path()] = result._replace(outcome=outcome)
+                reports.append(report)
         report, *others = reports
         for other in others:
             report.add_region(other)
-        _name_missing_regions(report, results[Path()], found, known, options)
+        first, gaps_of_regions = results[Path()], len(report.gaps)
+        _name_missing_regions(report, first, found, known, options)
+        report.warnings.extend(
+            target_parts.name_unused_parts(source, surroundings, report.domain, first.stream.end_time)
+        )
         if known and report.domain not in known:
             # A target to which the host does not ship, and that the key opens entirely, is not a mix-up of keys.
             is_mixed_up = bool(found.rejected) or any(host.uploaded for host in known.values())
@@ -156,7 +161,8 @@ def restore_regions(
                 report.gaps.append("the recovery key opens only another installation: use the key of this host")
             else:
                 report.left_out.append("all keys of this host, because the backups are of another installation")
-        yield report, results
+        faults = [*first.outcome.faults, *report.gaps[gaps_of_regions:]]
+        yield report, results | {Path(): first._replace(outcome=first.outcome._replace(faults=faults))}
 
 
 def _name_missing_regions(

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 
+from keystead.admin.backup.common import target_parts
 from keystead.admin.backup.common.bucket_advice import suggest_removing_delete_markers
 from keystead.admin.backup.common.memory_check import MemoryCheck
 from keystead.admin.backup.common.proof import KeyOpener
@@ -15,6 +16,14 @@ from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageE
 from keystead.host.advice import format_remote_command
 from keystead.output.formatting import format_time
 from keystead.output.result import Dialog
+
+
+class UnusableBackupsError(ForbiddenError):
+    """None of the selected backups opens."""
+
+
+class MissingBackupsError(NotFoundError):
+    """The target has no backup that the options select."""
 
 
 class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -110,10 +119,12 @@ def _describe_choice(backup: FoundBackup) -> str:
 
 def _explain_missing_backup(survey: Survey, options: RestoreOptions, prefix: str) -> OperatorError:
     target = options.source.target
+    if not survey.streams and (error := target_parts.explain_other_part(options.source)):
+        return error
     rejected = [(path, reason) for path, reason in survey.rejected.items() if path.startswith(prefix)]
     if rejected and (not survey.streams or options.source.until is None):
         path, reason = rejected[-1]
-        return ForbiddenError(
+        return UnusableBackupsError(
             f"the recovery key opens no backup in {target}; {path}: {reason}",
             "use another recovery key, or another copy of the target",
         )
@@ -122,8 +133,8 @@ def _explain_missing_backup(survey: Survey, options: RestoreOptions, prefix: str
         return NotFoundError(f"{target} has no such backup from before --until", advice)
     problem = f"there is no encrypted backup in {target}/{prefix}"
     if step := suggest_removing_delete_markers(target, options.source.s3, prefix):
-        return NotFoundError(problem, step)
-    return NotFoundError(
+        return MissingBackupsError(problem, step)
+    return MissingBackupsError(
         problem,
         "specify the directory or URL that was given to keystead backup setup. "
         f"If its backups were deleted and their host still runs, run there: {format_remote_command('backup', 'now')}",

@@ -13,18 +13,18 @@ from keystead.admin.backup.common.predecessors import record_predecessors
 from keystead.admin.backup.common.proof import ProofResult, describe_failed_test, prove_backup
 from keystead.admin.backup.common.survey import Stream, Survey, find_surrounding_target, is_single_file
 from keystead.admin.backup.restore import contents, earlier_backups, peers, summaries
-from keystead.admin.backup.restore.options import RestoreOptions
+from keystead.admin.backup.restore.options import RestoreOptions, UnusableBackupsError
 from keystead.admin.backup.restore.report import RestoreReport
 from keystead.admin.backup.restore.revoked_access import remove_revoked_access
-from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Unpacker
+from keystead.admin.backup.restore.unpacking import Candidate, Evidence, Outcome, Unpacker
 from keystead.backup.full.recovery_keys import compute_fingerprint
 from keystead.core.backup import histories, job_names
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.histories import HostHistory, HostSettings
-from keystead.core.backup.inventory import Inventory, RestoredKeys
+from keystead.core.backup.inventory import Inventory, Omissions, RestoredKeys
 from keystead.core.backup.last_backups import ROOT_SECRETS, BackupSecrets
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
-from keystead.errors import ForbiddenError, UsageError
+from keystead.errors import UsageError
 from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostDisk
 from keystead.output.formatting import format_time
@@ -72,6 +72,8 @@ class RegionRestore:
         self._evidence = [found for stream in self._compared for found in unpacker.collect_evidence(stream)]
         self._known = [found.inventory for found in self._evidence]
         self._proofs: dict[str, ProofResult] = {}
+        self._streams_ahead: set[str] = set()
+        """The IDs of the streams that have users, key stores or a domain which the result lacks, or may lack."""
 
     @property
     def has_backup(self) -> bool:
@@ -94,7 +96,7 @@ class RegionRestore:
         """Return the history that has all that the others have; raises UsageError if there is none."""
         if not self._candidates:
             damage = "; ".join(f"{path}: {reason}" for path, reason in self._unpacker.damaged.items())
-            raise ForbiddenError(f"every backup is damaged: {damage}", "use another copy of the target")
+            raise UnusableBackupsError(f"every backup is damaged: {damage}", "use another copy of the target")
         flawed = []
         for candidate in self._list_complete_candidates():
             proof = self._prove(candidate)
@@ -161,7 +163,7 @@ class RegionRestore:
             details=tuple(differences),
         )
 
-    def complete(self, result: Candidate, host: HostKnowledge) -> RestoreReport:
+    def complete(self, result: Candidate, host: HostKnowledge) -> tuple[RestoreReport, Outcome]:
         """Test the chosen history, name what it lacks, and record the other histories as its predecessors."""
         manifest, state, changes = result.summary.manifest, result.summary.state, result.summary.changes
         proof = self._prove(result)
@@ -190,17 +192,17 @@ class RegionRestore:
         gaps = [*(f"the result lacks {name}" for name in missing), *unread, *_list_failures(result, proof, ways_back)]
         gaps += _describe_renewed_modules(result, self._prove(result))
         self._record_predecessors(result, list(closed))
-        self._record_earlier_backups(result, keys, ways_back)
         warnings = summaries.list_warnings(result.summary, ways_back)
         if stored_objects.is_own_storage(result.scratch.directory, self._options.source.s3):
             warnings.append(f"warning: {stored_objects.OWN_STORAGE_FINDING.format_line()}")
         left_out += self._describe_ignored_directories(result, list(closed), included)
+        self._record_earlier_backups(result, keys, ways_back, has_gaps=bool(gaps))
         # After the comparisons, because a drill must notice a revocation that has not reached the target.
         stores = chain(
             (one.identity_store for one in (host.settings, *later)), self._unpacker.known_users.open_stores()
         )
         still_revoked = remove_revoked_access(result.scratch.directory, stores)
-        return RestoreReport(
+        report = RestoreReport(
             backup=result.backup.path,
             taken=manifest.taken,
             domain=manifest.domain,
@@ -223,7 +225,18 @@ class RegionRestore:
             still_revoked=still_revoked,
             passing_backup=self._find_passing_backup(result),
             warnings=warnings,
+            stale_keys=self._list_stale_keys(result, keys, host),
         )
+        is_secret_at_fault = proof is not self._prove(result) and not proof.unreadable
+        faults = [gap for gap in gaps if not (is_secret_at_fault and gap in describe_failed_test(proof))]
+        return report, Outcome(proof, [*self._known, *host.inventories[1:]], [*report.damaged, *faults])
+
+    def _list_stale_keys(self, result: Candidate, keys: RestoredKeys, host: HostKnowledge) -> list[str]:
+        # Whichever automatic backup is named, the segments lead to the end of its stream.
+        is_chosen = self._is_named and (result.stream.directory is None or len(self._selected) < len(self._streams))
+        if host.is_expected or is_chosen or self._is_earlier_state(result):
+            return []
+        return Omissions(keys.find_omissions(host.inventories[:1]).material).describe()
 
     def _open_with_member(self, result: Candidate, directory: Path) -> ProofResult | None:
         domain = DomainDirectory(HostDisk(result.scratch.directory / DOMAIN_DIRECTORY), result.summary.state.domain_id)
@@ -266,11 +279,13 @@ class RegionRestore:
         """Yield what the target knows of users and the domain, if the result ends before the target does."""
         summary = result.summary
         end = summary.manifest.taken if summary.changes is None else summary.changes.users_until
-        if self._is_earlier_state(result):
-            for stream in self._compared:
-                yield from self._unpacker.read_settings_after(end, stream)
-        elif result.stop_reason:
-            yield from self._unpacker.read_settings_after(end, result.stream)
+        streams = self._compared if self._is_earlier_state(result) else [result.stream] * bool(result.stop_reason)
+        for stream in streams:
+            for later in self._unpacker.read_settings_after(end, stream):
+                own = contents.read_settings(result.scratch.directory)
+                if histories.list_missing_settings(own, later) or histories.describe_unread_settings(own, later, ""):
+                    self._streams_ahead.add(stream.id)
+                yield later
 
     def _is_earlier_state(self, result: Candidate) -> bool:
         if self._options.source.until is not None or is_single_file(self._options.source):
@@ -328,7 +343,9 @@ class RegionRestore:
         recorded = self._merge_predecessors(result)
         for stream in self._streams:
             if self._is_named and stream.id not in self._selected and stream.last_number > recorded.get(stream.id, -1):
-                yield from self._list_rejected_settings(result, stream)
+                for setting in self._list_rejected_settings(result, stream):
+                    self._streams_ahead.add(stream.id)
+                    yield setting
 
     def _list_rejected_settings(self, result: Candidate, stream: Stream) -> list[str]:
         other = self._unpacker.restore(stream, list(filter(self._options.is_early_enough, stream.backups)))
@@ -355,9 +372,12 @@ class RegionRestore:
         record_predecessors(result.scratch.directory, unreadable.merge_predecessors(self._streams))
         record_predecessors(result.scratch.directory, numbers)
 
-    def _record_earlier_backups(self, result: Candidate, keys: RestoredKeys, ways_back: Sequence[WayBack]) -> None:
+    def _record_earlier_backups(
+        self, result: Candidate, keys: RestoredKeys, ways_back: Sequence[WayBack], *, has_gaps: bool
+    ) -> None:
         proof, source = self._prove(result).proof, self._options.source
         superseded = set(earlier_backups.find_superseded_streams(keys, self._evidence, self._unpacker))
+        superseded -= self._streams_ahead | ({result.stream.id} if has_gaps else set())
         openers: list[tuple[str, ...]] = [(ROOT_SECRETS,)] if proof is Proof.PROVED else []
         openers += ways.list_openers(ways_back, result.summary.state)
         recipients = (compute_fingerprint(self._unpacker.identity.recipient),)

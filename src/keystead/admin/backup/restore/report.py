@@ -45,6 +45,8 @@ class RestoreReport(msgspec.Struct, frozen=True, kw_only=True):
     passing_backup: str | None = None
     """If the result has failed its test: the newest earlier backup that passes it."""
     warnings: list[str] = []
+    stale_keys: list[str] = []
+    """The host's keys and key versions that a copy of its target lacks, although nobody chose an earlier state."""
     regions: list[RestoreReport] = []
     """The host's additional regions. The five lists of texts above include their entries."""
 

@@ -30,6 +30,16 @@ from keystead.primitives import age
 _BYTES_PER_MEGABYTE: Final = 1_000_000
 
 
+class Outcome(NamedTuple):
+    """What the test and the comparison of a result have found, besides what its report says."""
+
+    proof: ProofResult
+    known: Sequence[Inventory]
+    """All that the target and the host's journal say about the keys of the region."""
+    faults: Sequence[str]
+    """The gaps and the damage that are due to the backups, and not to a medium or an HSM."""
+
+
 class Candidate(NamedTuple):
     """A full backup with its later changes applied."""
 
@@ -39,6 +49,8 @@ class Candidate(NamedTuple):
     summary: BackupSummary
     inventories: list[Inventory]
     """The first is that of its rows."""
+    outcome: Outcome = Outcome(ProofResult(Proof.CHECKED), (), ())
+    """Only the chosen history gets one."""
 
     @property
     def stop_reason(self) -> str | None:

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.common import predecessors, regions, stored_objects
+from keystead.admin.backup.common import predecessors, regions, stored_objects, target_parts
 from keystead.admin.backup.common.bucket_advice import probe_bucket
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
@@ -69,7 +69,7 @@ class ContinuousBackupSetup(msgspec.Struct, frozen=True):
 def parse_replay_options(target: str, s3_settings: Path | None, until: str | None) -> ReplayOptions:
     """Parse the continuous backup options of ``keystead restore``; raises OperatorError."""
     until_ms = None if until is None else parse_time(until)
-    return ReplayOptions(target, read_s3_settings(s3_settings), until_ms)
+    return target_parts.find_whole_target(ReplayOptions(target, read_s3_settings(s3_settings), until_ms))
 
 
 def parse_optional_target(source: str | None, s3_settings: Path | None) -> ReplayOptions | None:

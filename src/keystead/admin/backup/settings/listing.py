@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.common.regions import list_regions_with_backups
 from keystead.admin.backup.settings.setup import find_regions_without_backups, require_policy
-from keystead.admin.backup.status import automatic_status, target_status
+from keystead.admin.backup.status import automatic_status, lasting_copies, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.admin.backup.status.earlier_status import describe_earlier_backups
 from keystead.admin.backup.status.extra_copies import describe_extra_copies
@@ -89,6 +89,10 @@ def _find_problems(data: Path) -> Iterator[Remark]:
         yield Remark("these backups hold the keys of their time, even those that were shredded since:", earlier)
     if others := [*target_status.describe_other_backups(data), *describe_extra_copies(data)]:
         yield Remark("these backups do not expire with this host's, and can bring back shredded keys too:", others)
+    if lasting := lasting_copies.read_lasting_copies(data):
+        if unencrypted := [copy.location for copy in lasting if not copy.is_encrypted]:
+            yield Remark("these files of an earlier version are not encrypted, and never expire:", unencrypted)
+        yield Remark(f"for the backups that never expire: {lasting_copies.suggest_deletion(lasting, data)}")
 
 
 def find_recoverable_keys(backups: Sequence[ClosedKeys | None]) -> list[list[str] | None]:

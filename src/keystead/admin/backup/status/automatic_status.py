@@ -8,7 +8,7 @@ import msgspec
 
 from keystead.admin.backup.common import advice, bucket_advice, stored_objects, ways
 from keystead.admin.backup.common.unfinished_change import find_unfinished_change
-from keystead.admin.backup.status import target_status
+from keystead.admin.backup.status import drill_status, target_status
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
@@ -168,7 +168,10 @@ def _build_report(
     damage = "the last full backup is missing or damaged in the target" if last.is_damaged else None
     if last.is_unreadable:
         damage = "the last full backup cannot be read from the target"
-    is_undisputed = not any(target_status.find_rivals(data))
+    failed_drill = list(drill_status.find_failed_drill(data, ways_back))
+    is_undisputed = not any(
+        [*target_status.find_rivals(data), *target_status.find_listing_problems(data), *failed_drill]
+    )
     overdue = count_overdue(catalog.entries, policy, HostClock().now(), drills.kept)
     report = msgspec.structs.replace(
         report,
@@ -190,7 +193,7 @@ def _build_report(
         warnings.append(advice.report_unopenable_backup(ways_back))
     if catalog.retention_failure:
         warnings.append(_report_kept_backups(catalog.retention_failure))
-    return report, warnings
+    return report, warnings + failed_drill
 
 
 def _list_drilled_keys(keys: recovery_keys.WriterKeys, policy: BackupPolicy, drills: DrillFacts) -> set[str]:

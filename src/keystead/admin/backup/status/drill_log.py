@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.status.drill_status import describe_secret
 from keystead.backup.full import create
+from keystead.backup.state.continuous_files import forget_failed_drill
 from keystead.backup.state.drill_facts import read_trials
 from keystead.core.backup.drills import DEFAULT_INTERVAL_DAYS, NO_MEMBER, STORED_OBJECTS, Drill, DrillLog, add_drills
 from keystead.core.backup.ways_back import Trial, WayKind
@@ -40,6 +41,8 @@ def change_drill_log(data: Path, declared: Sequence[str], interval_days: int | N
         report = asyncio.run(_change_log(data, state, declared, interval_days))
     except RepositoryError as error:
         raise UnreachableError(f"cannot use the database: {error}", f"follow {format_command('status')}") from None
+    if set(declared) - {STORED_OBJECTS}:
+        forget_failed_drill(data)
     return Result(report=report, lines=list(_describe_log(report)))
 
 

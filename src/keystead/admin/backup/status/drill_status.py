@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.common.finding import Finding, Severity
+from keystead.backup.state.continuous_files import read_failed_drill
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.core.backup.last_backups import ROOT_SECRETS, KeptBackup
 from keystead.core.backup.ways_back import Trial, WayBack, WayKind, has_way, list_trials
@@ -12,6 +13,7 @@ from keystead.core.domain.state import DomainState, MemberRole
 from keystead.host.advice import format_command
 from keystead.output.formatting import format_time
 
+FAILED_DRILL_CODE: Final = "drill-failed"
 DRILL_OPTIONS: Final = {WayKind.RECOVERY_MEMBER: ("--medium", "DIRECTORY"), WayKind.HSM: ("--device", "FILE")}
 _SECRET_NAMES: Final = {
     WayKind.BACKUP: "the recovery key",
@@ -43,6 +45,14 @@ def find_due_drills(facts: DrillFacts, ways: Sequence[WayBack], data: Path, now:
             yield Finding("no-drill", Severity.WARNING, what, step)
         else:
             yield Finding("drill-overdue", Severity.WARNING, what, step)
+
+
+def find_failed_drill(data: Path, ways: Sequence[WayBack]) -> Iterator[Finding]:
+    """Yield a warning if a drill has shown that the backups do not restore; raises OSError."""
+    if failed := read_failed_drill(data):
+        what = f"no drill has opened the backups since one failed at {format_time(failed.time)}: {failed.reason}"
+        step = _format_drill_command(choose_simplest_way(ways), DrillFacts(is_automatic=True), data)
+        yield Finding(FAILED_DRILL_CODE, Severity.WARNING, what, step, separator="; correct that, and run ")
 
 
 def choose_simplest_way(ways: Sequence[WayBack]) -> WayKind:

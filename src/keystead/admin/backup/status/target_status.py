@@ -4,6 +4,7 @@ import os
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +23,9 @@ from keystead.backup.state.continuous_files import (
 )
 from keystead.backup.state.earlier_backups import read_earlier_backups
 from keystead.backup.state.full_files import TargetReport, select_backup_names
-from keystead.backup.target.targets import format_segment_name
+from keystead.backup.target.listing import list_files
+from keystead.backup.target.locations import open_target
+from keystead.backup.target.targets import describe_failure, format_segment_name
 from keystead.core.backup.comparison import Relation, Verdict
 from keystead.core.backup.drills import Drill
 from keystead.errors import PeerUnavailable
@@ -77,6 +80,30 @@ def find_rivals(data: Path) -> Iterator[Finding]:
                 yield Finding("backup-directory-unknown", Severity.WARNING, what, step, separator="; ")
 
 
+def find_listing_problems(data: Path) -> Iterator[Finding]:
+    """Yield a problem if the listing with which every restore begins has failed; raises OSError."""
+    report = read_target_report(data)
+    if report is None:
+        return
+    errors = {f"{report.target}/{name}": one.error for name, one in report.directories.items() if one.is_unlisted}
+    if report.listing_error:
+        errors = {report.target: report.listing_error}
+    if errors and "://" not in report.target:  # a restore runs as this user, who may see more than the coordinator
+        errors = _find_listing_errors(report.target)
+    for place, error in list(errors.items())[:1]:
+        what = f"a restore would stop, because {place} cannot be listed: {error}"
+        step = "repair it or its permissions, or set up backups to another target"
+        yield Finding("backup-target-unlisted", Severity.PROBLEM, what, step)
+
+
+def _find_listing_errors(target: str) -> dict[str, str]:
+    try:
+        listing = call_in_time(list_files, partial(open_target, target, None))
+    except (OSError, PeerUnavailable) as error:
+        return {target: describe_failure(error)}
+    return {f"{target}/{stream_id}": describe_failure(error) for stream_id, error in listing.errors.items()}
+
+
 def _list_stray_files(report: TargetReport, data: Path) -> list[str]:
     """Return the files in this host's directory that it has not written, and that a restore takes for the newest."""
     catalog = read_catalog(data)
@@ -122,7 +149,9 @@ def find_target_findings(data: Path) -> Iterator[Finding]:
         what = f"{report.target} has backups that never expire, because this host has no record of them"
         step = f"delete those whose keys you do not need; to see them: {format_command('backup', 'list', data=data)}"
         yield Finding("backups-unrecorded", Severity.NOTE, f"{what} (files: {len(unrecorded)})", step, separator="; ")
-    if doubts := list_doubts(report):
+    problems = list(find_listing_problems(data))
+    yield from problems
+    if not problems and (doubts := list_doubts(report)):
         what = f"another history in {report.target} could go unnoticed: {doubts[0]}"
         step = "let the coordinator list and read the whole target, or rely on drills"
         yield Finding("backup-target-not-compared", Severity.NOTE, what, step, separator="; ")

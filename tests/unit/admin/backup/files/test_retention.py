@@ -207,3 +207,25 @@ def test_a_copy_that_cannot_be_recorded_is_stored_and_replaces_none(site, host, 
     monkeypatch.setattr(drill_log, "write_job_backups", Mock(side_effect=RepositoryUnavailable("the disk is full")))
     assert earlier < back_up(host, "--keep", 1, status=ExitStatus.FAILED)
     assert "is written, but not recorded" in site.messages
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_file_that_differs_from_its_record_does_not_count(site, host, monkeypatch, is_full):
+    back_up(host)
+    intact, damaged = sorted(back_up(host))
+    content = damaged.read_bytes()
+    damaged.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
+    if is_full:
+        monkeypatch.setattr(retention.shutil, "disk_usage", lambda _: SimpleNamespace(free=0))
+    assert intact in back_up(host, "--keep", 2)
+    assert f"{damaged} is damaged" in site.messages
+    assert back_up(host, "--keep", 2).isdisjoint({intact, damaged})
+
+
+def test_files_that_were_recorded_without_a_digest_do_not_count_but_expire(host):
+    back_up(host)
+    earlier = back_up(host)
+    for name, content in host.execute("SELECT name, content FROM registers WHERE name LIKE 'job/%'"):
+        host.execute("UPDATE registers SET content = ? WHERE name = ?", re.sub(rb',"sha256":"\w+"', b"", content), name)
+    assert earlier < back_up(host, "--keep", 2)
+    assert back_up(host, "--keep", 2).isdisjoint(earlier)

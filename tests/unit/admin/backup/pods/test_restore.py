@@ -11,12 +11,13 @@ from keystead.admin.backup.pods import keys
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.backup.state import copy_mark
-from keystead.backup.state.continuous_files import read_policy
+from keystead.backup.state.continuous_files import read_failed_drill, read_policy
 from keystead.backup.target.targets import DirectoryTarget
 from keystead.bootstrap.pod.volumes import write_files
 from keystead.errors import PeerUnavailable
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.service import get_postgresql_server
+from tests.backup_files import write_unencrypted_file
 from tests.simulators.backup_host import site
 from tests.simulators.backup_pods import TLS_FILES, pods
 from tests.unit.admin.backup.key_rows import read_rows, update_index
@@ -122,10 +123,16 @@ def test_a_namespace_with_volumes_is_left_alone(pods, site):
     assert "still has the volume" in site.messages
 
 
-def test_a_drill_names_a_key_that_only_the_cluster_has(pods, site):
+def test_a_drill_names_a_key_that_only_the_cluster_has_and_deletes_old_copies_once_it_succeeds(pods, site):
     drill = ("--namespace", "kms", "backup", "drill", "--recovery-key", "recovery.key")
     pods.start()
     assert site.run_command(*drill)["proof"] == "proved"
     assert read_policy(pods.host.data).drilled
     key = pods.host.create_key()
     assert key in str(site.run_command(*drill, status=ExitStatus.FAILED)["gaps"])
+    assert key in read_failed_drill(pods.host.data).reason
+    pods.host.ship()
+    old = site.target / "old.backup"
+    write_unencrypted_file(pods.host.data, old)
+    assert site.run_command(*drill, "--delete-old-copies", "--yes")["deleted"] == [str(old)]
+    assert (old.exists(), read_failed_drill(pods.host.data)) == (False, None)

@@ -69,7 +69,26 @@ def test_they_stay_if_the_restore_has_left_out_a_key(site, original):
     expire(host)
     assert list_files(original) == before
     first, _ = describe_earlier_backups(host.data)
-    assert "may have key versions that the restore has not kept" in first
+    assert "may have keys or changes that the restore has left out" in first
+
+
+@pytest.mark.parametrize("change", ["of a key", "of users"])
+def test_they_stay_if_the_restore_has_left_out_a_change_even_after_another_restore(site, original, change):
+    original.clock.offset += 5_000
+    until = format_time(original.clock.now())
+    original.clock.offset += 5_000
+    if change == "of users":
+        original.revoke_access_key()
+    else:
+        original.call("DisableKey", original.first_key)
+    original.ship()
+    before = list_files(original)
+    expire(restore(site, "--until", until))
+    assert list_files(original) == before
+    second = site.restore_host("second")
+    copy_mark.take_over(second.data)
+    kept = {backup.path.partition("/")[0] for backup in read_earlier_backups(second.data) if not backup.is_superseded}
+    assert kept == {original.stream.name}
 
 
 def test_they_stay_if_the_restore_could_not_read_a_segment(site, original):
