@@ -242,7 +242,10 @@ class Operator:
         """Run the first drill that the check asks for, if it asks for nothing else."""
         statuses = map(self.host.read_status, self.host.directories)
         findings = [found for status in statuses for found in status["findings"] if found["severity"] != "note"]
-        due = [found for found in findings if found["code"] != "region-check-failed"]
+        symptoms = {"region-check-failed"}
+        if any(found["code"] == "drill-failed" for found in findings):  # the first region only points to that
+            symptoms.add("region-backups-failing")
+        due = [found for found in findings if found["code"] not in symptoms]
         if not due or any(_DRILL_IS_DUE not in found["what"] for found in due):
             return
         files = {

@@ -122,6 +122,8 @@ def test_the_check_reads_the_target_as_it_is_now(tmp_path: Path, other_disk: Pat
             assert list_failing_codes(tmp_path) == {code}
             assert run_keystead_command("backup", "drill", *key, cwd=tmp_path).returncode == ExitStatus.FAILED
             stray.unlink()
+            assert list_failing_codes(tmp_path) == {"drill-failed"}
+            run_keystead_command("backup", "drill", *key, cwd=tmp_path).check_returncode()
             assert not list_failing_codes(tmp_path)
 
         backup.write_bytes(bytes(backup.stat().st_size))

@@ -17,6 +17,7 @@ from tests.unit.interfaces.failures import FAILURES
 SOURCE = Path(keystead.__file__).parent
 ASKING_COMMANDS = {
     "admin/backup/common/predecessors.py": ["backup setup"],
+    "admin/backup/restore/old_copies.py": ["backup drill"],
     "admin/domain/approval.py": ["host add", "host remove", "host admit", "shred finish"],
     "admin/domain/operators.py": ["operator sign"],
     "admin/domain/requests.py": ["domain request add-operator"],

@@ -160,7 +160,7 @@ def _find_backup_gap(facts: HostFacts) -> Iterator[Finding]:
     """Yield why the backups do not protect the present keys, unless other findings already say so."""
     backups, step = facts.backups, facts.backups.next_step
     warnings = {found.code: found for found in backups.warnings}
-    obstacles = warnings.keys() & {*RIVAL_WARNING_CODES, drill_status.FAILED_DRILL_CODE}
+    obstacles = warnings.keys() & {*RIVAL_WARNING_CODES, "drill-failed"}
     is_explained = backups.problems or backups.restore_warnings or obstacles
     if facts.database.error is not None or is_explained or _lacks_own_backups(facts):
         return

@@ -196,14 +196,14 @@ class _Comparison:
         for place in dict.fromkeys(copy.place for copy in encrypted):
             for identity in self._identities:
                 closed = {copy.path: copy for copy in encrypted if copy.place == place and copy not in self._opened}
-                self._try_to_open(list(closed.values()), partial(self._open_encrypted, place, closed, identity))
+                self._try_to_read(list(closed.values()), partial(self._read_encrypted, place, closed, identity))
         # One authentic copy can record the destruction of a key that an older one has.
         shared = {id(content): content for opened in self._opened.values() for content in opened.contents}
         authentic = [inventory for content in shared.values() for inventory in content.history]
         plan = _Plan()
         for copy in copies:
             if not copy.is_encrypted:
-                self._try_to_open([copy], partial(self._open_unencrypted, copy))
+                self._try_to_read([copy], partial(self._read_unencrypted, copy))
             if (opened := self._opened.get(copy)) is None:
                 plan.kept[copy] = self._problems.get(copy, _NOT_OPENED)
             elif lacking := self._list_lacking_keys(copy, opened, authentic):
@@ -213,14 +213,14 @@ class _Comparison:
                 plan.unneeded[copy] = opened
         return plan
 
-    def _try_to_open(self, copies: Sequence[LastingCopy], open_copies: Callable[[], None]) -> None:
+    def _try_to_read(self, copies: Sequence[LastingCopy], read_copies: Callable[[], None]) -> None:
         try:
             if copies:
-                open_copies()
+                read_copies()
         except (OSError, OperatorError, PeerUnavailable, Refusal) as error:
             self._problems |= dict.fromkeys(copies, f"it cannot be read: {describe_failure(error)}")
 
-    def _open_encrypted(self, place: str, copies: dict[str, LastingCopy], identity: age.Identity) -> None:
+    def _read_encrypted(self, place: str, copies: dict[str, LastingCopy], identity: age.Identity) -> None:
         source = _open_place(place, self._options.source)
         unpacker = Unpacker(source, identity, create_scratch, ExitStack(), self._dialog, self._options.memory)
         for stream in survey.survey_target(source, identity).streams:
@@ -230,9 +230,9 @@ class _Comparison:
             elif stream.directory is not None and stream.id == self._current.stream.id:
                 self._problems |= {copies[backup.path]: "the drill has restored from it" for backup in backups}
             elif backups:
-                self._open_stream(replace(stream, backups=backups), copies, unpacker)
+                self._read_stream(replace(stream, backups=backups), copies, unpacker)
 
-    def _open_stream(self, stream: survey.Stream, copies: dict[str, LastingCopy], unpacker: Unpacker) -> None:
+    def _read_stream(self, stream: survey.Stream, copies: dict[str, LastingCopy], unpacker: Unpacker) -> None:
         for backup in stream.backups:
             self._dialog.report_progress(f"opening {copies[backup.path].location}")
             with create_scratch() as scratch:
@@ -253,7 +253,7 @@ class _Comparison:
             else:
                 self._opened[copy] = _OpenedCopy([found[backup.path], *changes], segments)
 
-    def _open_unencrypted(self, copy: LastingCopy) -> None:
+    def _read_unencrypted(self, copy: LastingCopy) -> None:
         directory = _open_place(copy.place, self._options.source).open_directory("")
         self._dialog.report_progress(f"opening {copy.location}")
         with create_scratch() as scratch:

@@ -13,7 +13,6 @@ from keystead.core.domain.state import DomainState, MemberRole
 from keystead.host.advice import format_command
 from keystead.output.formatting import format_time
 
-FAILED_DRILL_CODE: Final = "drill-failed"
 DRILL_OPTIONS: Final = {WayKind.RECOVERY_MEMBER: ("--medium", "DIRECTORY"), WayKind.HSM: ("--device", "FILE")}
 _SECRET_NAMES: Final = {
     WayKind.BACKUP: "the recovery key",
@@ -52,7 +51,7 @@ def find_failed_drill(data: Path, ways: Sequence[WayBack]) -> Iterator[Finding]:
     if failed := read_failed_drill(data):
         what = f"no drill has opened the backups since one failed at {format_time(failed.time)}: {failed.reason}"
         step = _format_drill_command(choose_simplest_way(ways), DrillFacts(is_automatic=True), data)
-        yield Finding(FAILED_DRILL_CODE, Severity.WARNING, what, step, separator="; correct that, and run ")
+        yield Finding("drill-failed", Severity.WARNING, what, step, separator="; correct that, and run ")
 
 
 def choose_simplest_way(ways: Sequence[WayBack]) -> WayKind:

@@ -3,14 +3,16 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.admin.backup.status.lasting_copies import summarize_lasting_copies
+from keystead.backup.full.archive import build_manifest_entry, unpack_archive
 from keystead.backup.state import copy_mark
 from keystead.backup.state.continuous_files import write_state_file
 from keystead.backup.state.state_files import PREDECESSORS_FILE
 from keystead.host.exit_status import ExitStatus
 from keystead.output.formatting import format_time
-from tests.backup_files import write_unencrypted_file
+from tests.backup_files import write_archive, write_unencrypted_file
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow
@@ -131,3 +133,13 @@ def test_extra_copies_that_a_restore_has_not_seen_are_named_and_go(site, host):
     site.run_command("backup", "--to", nightly, "--keep", 1, "--data", restored.data)
     assert old in summarize_lasting_copies(restored.data)[0]
     assert delete(restored, "--yes")["deleted"] == [old]
+
+
+def test_an_unencrypted_file_stays_if_its_domain_does_not_verify(site, host):
+    file, unpacked = site.target / "old.backup", site.folder / "unpacked"
+    write_unencrypted_file(host.data, file)
+    manifest = unpack_archive(file, unpacked)
+    backup_host.forge_domain(unpacked)
+    entries = [build_manifest_entry(entry.path, unpacked / entry.path) for entry in manifest.files]
+    write_archive(file, replace(manifest, files=entries), unpacked)
+    assert list(delete(host, "--yes", status=ExitStatus.WAITING)["kept"]) == [str(file)]
