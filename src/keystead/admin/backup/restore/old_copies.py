@@ -104,7 +104,7 @@ def delete_old_copies(
     plans = []
     for data, current in regions:
         copies = call_at(data, _list_deletable_copies, recovery_keys.compute_fingerprint(identity.recipient))
-        comparison = _Comparison(current, options, [identity, *deletion.old_identities], builder.dialog)
+        comparison = CopyComparison(current, options, [identity, *deletion.old_identities], builder.dialog)
         plans.append(comparison.decide(copies))
     unneeded = {copy: opened for plan in plans for copy, opened in plan.unneeded.items()}
     kept = {copy: reason for plan in plans for copy, reason in plan.kept.items()}
@@ -176,7 +176,7 @@ def _delete_copies(unneeded: dict[LastingCopy, _OpenedCopy], own: ReplayOptions)
     return failures
 
 
-class _Comparison:
+class CopyComparison:
     """Opens the copies of one region, and compares them with the result of its drill."""
 
     def __init__(

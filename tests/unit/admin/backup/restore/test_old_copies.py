@@ -5,18 +5,28 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.backup.status.lasting_copies import summarize_lasting_copies
-from keystead.backup.full.archive import build_manifest_entry, unpack_archive
+from keystead.admin.backup.common.replay_options import ReplayOptions
+from keystead.admin.backup.restore.contents import read_installation_keys
+from keystead.admin.backup.restore.old_copies import CopyComparison
+from keystead.admin.backup.restore.options import RestoreOptions
+from keystead.admin.backup.restore.summaries import BackupSummary
+from keystead.admin.backup.restore.unpacking import Candidate
+from keystead.admin.backup.status.lasting_copies import LastingCopy, summarize_lasting_copies
+from keystead.admin.erasure.copies import describe_backups
+from keystead.backup.full.archive import unpack_archive
 from keystead.backup.state import copy_mark
 from keystead.backup.state.continuous_files import write_state_file
+from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.state_files import PREDECESSORS_FILE
 from keystead.host.exit_status import ExitStatus
 from keystead.output.formatting import format_time
+from keystead.output.printing import TerminalDialog
 from tests.backup_files import write_archive, write_unencrypted_file
 from tests.simulators import backup_host
+from tests.unit.backup import data_directories
 
 pytestmark = pytest.mark.slow
-site, host = backup_host.site, backup_host.host
+site, host, data = backup_host.site, backup_host.host, data_directories.data
 
 
 def delete(host, *options, status=ExitStatus.DONE):
@@ -52,6 +62,7 @@ def test_the_backups_for_a_replaced_key_go_only_with_that_key_and_a_yes(site, ol
     (line,) = summarize_lasting_copies(host.data)
     assert str(before[-1]) in line
     assert "--delete-old-copies --old-recovery-key" in line
+    assert line in describe_backups([], host.data, host.domain.state, DrillFacts())
     assert "--old-recovery-key" in delete(host, "--yes", status=ExitStatus.WAITING)["kept"][str(before[-1])]
     delete(host, "--old-recovery-key", "old.key", status=ExitStatus.REFUSED)
     assert list_files(old_stream) == before
@@ -135,11 +146,13 @@ def test_extra_copies_that_a_restore_has_not_seen_are_named_and_go(site, host):
     assert delete(restored, "--yes")["deleted"] == [old]
 
 
-def test_an_unencrypted_file_stays_if_its_domain_does_not_verify(site, host):
-    file, unpacked = site.target / "old.backup", site.folder / "unpacked"
-    write_unencrypted_file(host.data, file)
-    manifest = unpack_archive(file, unpacked)
-    backup_host.forge_domain(unpacked)
-    entries = [build_manifest_entry(entry.path, unpacked / entry.path) for entry in manifest.files]
-    write_archive(file, replace(manifest, files=entries), unpacked)
-    assert list(delete(host, "--yes", status=ExitStatus.WAITING)["kept"]) == [str(file)]
+def test_an_unencrypted_file_stays_if_it_does_not_match_its_manifest(data, tmp_path):
+    file, unpacked = tmp_path / "old.backup", tmp_path / "unpacked"
+    manifest = write_unencrypted_file(data, file)
+    unpack_archive(file, unpacked)
+    write_archive(file, replace(manifest, version=manifest.version + 1), unpacked)
+    current = Candidate(None, None, None, BackupSummary(manifest, None), read_installation_keys(data))
+    options = RestoreOptions(source=ReplayOptions(str(tmp_path)), recovery_key=Path())
+    copy = LastingCopy(str(tmp_path), file.name, is_encrypted=False)
+    plan = CopyComparison(current, options, [], TerminalDialog()).decide([copy])
+    assert "does not match its manifest" in plan.kept[copy]
