@@ -93,7 +93,8 @@ class Job(Files):
         words = ("--to", self.directory, "--encrypt-with", "job.keys", "--keep", 1, "--data", self.host.data)
         if not succeeds("backup", *words):  # its test fails if the database is known to lack changes
             return self.directory / "nothing"
-        self.last_keys = read_keys(self.host.data)
+        if self.is_mounted:  # the test discards what is written to the bare mount point
+            self.last_keys = read_keys(self.host.data)
         (file,) = set(self.directory.glob("*.age")) - before
         return file
 
