@@ -152,14 +152,14 @@ class PathSearch:
                     self._note_unreadable(file, error)
             remaining += reversed(subdirectories)
 
-    def _sort_entry(self, entry: os.DirEntry[str], file: InputFile, subdirectories: list[InputFile]) -> None:
+    def _sort_entry(self, dir_entry: os.DirEntry[str], file: InputFile, subdirectories: list[InputFile]) -> None:
         if self._exclusions.matches(file):
             self.excluded.append(file)
-        elif entry.is_file():
+        elif dir_entry.is_file():
             self.files.append(file)
-        elif not stat.S_ISDIR(entry.stat().st_mode):
+        elif not stat.S_ISDIR(dir_entry.stat().st_mode):
             self._note_failure(file, f"{file.name} is a pipe, a socket or a device", "remove it")
-        elif not (entry.is_symlink() or entry.is_junction()):
+        elif not (dir_entry.is_symlink() or dir_entry.is_junction()):
             subdirectories.append(file)
         elif is_below(file.named_path, file.name) or os.path.realpath(file.name) == self._output_directory:
             self.linked_directories.append(file)

@@ -21,7 +21,6 @@ from keystead.core.protocols.aws_json.extension import (
 
 _STATUS_COMMAND: Final = "keystead status"
 _ROTATION_STATUS_COMMAND: Final = "keystead rotation status"
-_BACKUP_COMMAND: Final = "keystead backup now"
 _MESSAGE_BY_BACKUP_FAULT: Final = {
     BackupFault.TARGET_MISSING: "the backup target is missing, or has lost its files",
     BackupFault.CONTINUOUS_FAILING: "the continuous backup is failing",
@@ -107,7 +106,7 @@ def _find_backup_problems(
         yield _build_finding("no-current-backup", message, severity="MISSING")
     elif faults == [] and now - backup.taken_date * 1000 > MAX_BACKUP_AGE_MS:
         message = "the backup target has no full backup of the last two days"
-        yield _build_finding("full-backup-overdue", message, step="take one", command=_BACKUP_COMMAND)
+        yield _build_finding("full-backup-overdue", message)
 
 
 def _is_unfinished(rotation: RotationOfDomain | None) -> bool:

@@ -21,7 +21,7 @@ ONLY_READ = re.compile(
         |key|key-stores|keys|medium|policy|private-key|public-key|s3-settings|sign-with|signature|source-ca|trail|trust
         |weed|target-.*|.*-file|(.*-)?tls-(cert|key)|object-store-credentials)
     |.*\ (application|approved|archive|file|files|objects|policy|receipt|signatures|source)
-    |(backup\ drill|backup\ fetch|restore)\ --recovery-key
+    |(backup\ drill|backup\ fetch|restore)\ --(old-)?recovery-key
     |objects\ .*\ --credentials
     |key\ reinstate\ --sealed-key
     |join\ invitation

@@ -36,6 +36,7 @@ MENTIONS = (
     "--public-key of 'keystead key suspend'",
     "that 'keystead console' printed",
     "run keystead restore again",
+    "as keystead key create and the library",
     "to keystead up or keystead ",
 )
 """Text that names a command without being a command line for this installation."""

@@ -111,7 +111,8 @@ def read_shipped_programs():
 
 def test_the_program_does_not_ask_the_methods_that_hide_errors():
     names = "exists|is_file|is_dir|is_symlink"
-    hiding = re.compile(rf"\.({names})\((\)|follow_symlinks)|\bPath\.({names})\b|(?<!presence)\.r?glob\(")
+    # The methods of os.DirEntry raise their errors.
+    hiding = re.compile(rf"(?<!dir_entry)\.({names})\((\)|follow_symlinks)|\bPath\.({names})\b|(?<!presence)\.r?glob\(")
     found = [line for text in read_shipped_programs() for line in text.splitlines() if hiding.search(line)]
     assert found == [], "use keystead.primitives.presence"
 

@@ -77,11 +77,11 @@ def verify_stored_trail(module: ArchivedModule) -> TrailReader:
     return reader
 
 
-def test_an_audit_file_is_finished_a_minute_after_its_first_record() -> None:
+def test_an_audit_file_is_finished_three_seconds_after_its_first_record() -> None:
     module = ArchivedModule()
     assert read_status(module) == (0, 0, False)
     module.use()
-    module.wait(59_999)
+    module.wait(2_999)
     module.use()
     assert read_status(module) == (1, 0, False)
     module.wait(2)
