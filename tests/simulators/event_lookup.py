@@ -17,7 +17,6 @@ from keystead.core.protocols.aws_json.decoding import decode_request
 from keystead.core.protocols.aws_json.extension import COUNT_EVENTS_OPERATION, LOOKUP_EVENTS_OPERATION
 from keystead.core.protocols.event_counts import (
     AUDIT_EVENT_COUNTS_CODEC,
-    MIN_FORMAT_LEVEL_FOR_CALLER_KINDS,
     AuditTrailCounts,
 )
 from keystead.core.protocols.event_lookup import RESPONSE_CODEC, AuditTrailEvents
@@ -70,7 +69,6 @@ class EventLookupHost:
 
     def start_reader(self) -> None:
         """Start the event reader on its files."""
-        self.format_level = MIN_FORMAT_LEVEL_FOR_CALLER_KINDS
         self.index = EventIndex(self.folder / "events.sqlite")
         self.reader = EventReader(
             self,
@@ -80,7 +78,6 @@ class EventLookupHost:
             lambda: self.domain.state,
             self.domain.clock,
             lambda event, **fields: self.reports.append((event, fields)),
-            read_format_level=lambda: self.format_level,
         )
         readers = EventReaderClient(self)
         readers.set_addresses([READER_ADDRESS])

@@ -67,7 +67,6 @@ async def _serve(configuration: EventsConfiguration, domain: DomainDirectory) ->
         lambda: domain.state,
         clock,
         partial(log.log_throttled, "warning"),
-        read_format_level=lambda: domain.files.format_level,
     )
 
     def measure_index() -> int:

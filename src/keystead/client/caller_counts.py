@@ -48,7 +48,7 @@ class CallerCounter:
         self._client = client
         self._operations = operations
         self.counts: Counter[tuple[str, bool]] = Counter()
-        """By caller, such as ``user/NAME``, and whether the requests failed. Before level 13, a caller has no kind."""
+        """By caller, such as ``user/NAME``, and whether the requests failed. Version 0.12 names no kind."""
         self.other_operations: Counter[str] = Counter()
         self.unattributed = 0
         """At most this many requests came from callers who are not counted."""

@@ -124,8 +124,7 @@ def describe_callers(key: str, report: CallersReport, audit_command: str) -> Res
             Remark("the numbers are sums over several hosts: a request that was repeated on another host counts twice")
         )
     if not all(caller.kind for caller in report.callers):
-        finish = formatting.format_command("upgrade", "finish")
-        remarks.append(Remark(f"a user and a role of the same name count together until an operator runs {finish}"))
+        remarks.append(Remark("a user and a role of the same name count together until all services are upgraded"))
     rows = [(caller.label, str(caller.succeeded), str(caller.failed)) for caller in report.callers]
     return Result(
         report=msgspec.structs.replace(report, coverage=coverage),

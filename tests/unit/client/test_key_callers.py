@@ -79,7 +79,7 @@ def test_a_request_on_two_hosts_counts_once_or_the_answer_says_so(next_token, su
         ({"Principals": [{"Name": f"{kind}/app", "Count": 1} for kind in ("role", "user")]}, ["role/app", "user/app"]),
         ({}, ["app"]),
     ],
-    ids=["level 13", "level 12"],
+    ids=["this version", "version 0.12"],
 )
 def test_a_role_is_told_from_a_user_or_the_answer_says_so(principals, rows):
     counter = CallerCounter(SimpleNamespace(request=lambda *_, **__: COMPLETE | principals), ())

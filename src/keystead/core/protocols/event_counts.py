@@ -17,8 +17,6 @@ TIME_SLOT_DURATION_MS: Final = 900_000
 MAX_PERIODS_PER_QUERY: Final = 1_000
 MIN_FORMAT_LEVEL_FOR_EXACT_CALLERS: Final = 12
 """Event readers of version 0.11 would count no events for a name with its kind, such as ``user/NAME``."""
-MIN_FORMAT_LEVEL_FOR_CALLER_KINDS: Final = 13
-"""Front ends of version 0.12 would pass on ``user/NAME`` to clients that expect the name alone."""
 MAX_RANKING_ENTRIES: Final = 1_000
 """The number of callers, keys and operations that an event reader returns for each module."""
 
@@ -67,7 +65,7 @@ class AuditTrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     periods: tuple[tuple[EventCount, EventCount], ...]
     """The numbers of successful and of failed requests in each period, oldest first."""
     callers: Ranking
-    """From ``MIN_FORMAT_LEVEL_FOR_CALLER_KINDS`` on, users and roles are named ``user/NAME`` and ``role/NAME``."""
+    """Users and roles are named ``user/NAME`` and ``role/NAME``. Event readers of version 0.12 send the name alone."""
     operations: Ranking
     keys: Ranking
     keys_since: Milliseconds

@@ -8,7 +8,6 @@ from typing import Final
 
 from keystead.core.audit.archiving import RetentionPolicy
 from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, AuditRecordsForAccount
-from keystead.core.audit.event_counts import merge_namesakes
 from keystead.core.audit.lookup import filter_by_attribute
 from keystead.core.common_metrics import Sample
 from keystead.core.domain.state import DomainState
@@ -16,8 +15,6 @@ from keystead.core.metrics import EVENT_INDEX_LAG_METRIC, EVENT_INDEX_REACH_METR
 from keystead.core.ports import Clock, Network
 from keystead.core.protocols.event_counts import (
     AUDIT_EVENT_COUNTS_CODEC,
-    MAX_RANKING_ENTRIES,
-    MIN_FORMAT_LEVEL_FOR_CALLER_KINDS,
     SIGNED_COUNT_QUERY_CODEC,
     AuditTrailCounts,
     CountQuery,
@@ -63,8 +60,6 @@ class EventReader:
         state: Callable[[], DomainState],
         clock: Clock,
         report: Reporter,
-        *,
-        read_format_level: Callable[[], int],
     ) -> None:
         """``modules`` returns the addresses of the current audit trails, and ``state`` the newest domain state."""
         self._network = network
@@ -74,7 +69,6 @@ class EventReader:
         self._state = state
         self._clock = clock
         self._report = report
-        self._read_format_level = read_format_level
         self._followers: dict[str, TrailFollower] = {}
 
     def collect_samples(self) -> Iterator[Sample]:
@@ -187,14 +181,13 @@ class EventReader:
         since, until = self._get_time_range(module, follower, query.account)
         if statement and not SIGNED_CHAIN_HEAD_CODEC.decode(statement).end.uses:
             since = 0  # the account never used this module, so none of its events can have been removed
-        has_kinds = self._read_format_level() >= MIN_FORMAT_LEVEL_FOR_CALLER_KINDS
         return AuditTrailCounts(
             module=module,
             statement=statement,
             since=max(since, totals.since),
             until=until,
             periods=totals.periods,
-            callers=totals.callers if has_kinds else merge_namesakes(totals.callers, MAX_RANKING_ENTRIES),
+            callers=totals.callers,
             operations=totals.operations,
             keys=totals.keys,
             keys_since=totals.keys_since,

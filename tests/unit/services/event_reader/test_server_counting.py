@@ -315,13 +315,13 @@ def test_a_name_with_its_kind_counts_only_that_caller(host: EventLookupHost) -> 
     assert {name: sum(get_ranking(count(host, Username=name), "Callers").values()) for name in totals} == totals
 
 
-def test_a_user_and_a_role_of_one_name_are_counted_apart_from_level_13_on(host: EventLookupHost) -> None:
+def test_a_user_and_a_role_of_one_name_are_counted_apart_unless_the_reader_is_of_the_last_release(host, monkeypatch):
     for claims in [make_user_claims("bob"), *[make_session_claims("bob", "job")] * 2]:
         host.front_ends[0].submit_one("CreateKey", b"{}", principal=claims.principal, attached=claims.attached)
     response = count(host)
     assert (get_ranking(response, "Principals"), response["CallerCount"]) == ({"role/bob": 2, "user/bob": 1}, 2)
     assert get_ranking(response, "Callers") == {"bob": 3}
-    host.format_level = 12
+    monkeypatch.setattr("keystead.persistence.events.event_counters.qualify_caller", lambda name, **_: name)
     response = count(host)
     assert (get_ranking(response, "Callers"), response["CallerCount"]) == ({"bob": 3}, 1)
     assert "Principals" not in response

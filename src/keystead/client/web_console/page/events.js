@@ -42,7 +42,7 @@ const OPERATION_NAMES = [
     ...["DeriveSharedSecret", "Encapsulate", "Decapsulate", "GetKmipObject"],
 ];
 const REPEATS_REMARK = "These are sums over several hosts: a request that was repeated on another host counts twice.";
-const NAMESAKES_REMARK = "Until the upgrade is finished, a user and a role of the same name count together.";
+const NAMESAKES_REMARK = "Until all services are upgraded, a user and a role of the same name count together.";
 const FILTER_NAMES = ["key", "caller", "accessKey", "kind", "operation", "since", "until"];
 const REQUEST_KINDS = new Map([
     ["", "Uses and changes"],
