@@ -7,11 +7,18 @@ changes and occasional uses leave the host within seconds. A trail without new r
 from collections.abc import Callable
 from typing import Final
 
+from keystead.core.protocols.proof import CallerClaims
+
 MIN_OPEN_FILE_AGE_MS: Final = 3_000
 """The records of this time share a file. The archiver asks every five seconds, as often as changes are backed up."""
 MAX_OPEN_FILE_AGE_MS: Final = 60_000
 MAX_BURST_FILES: Final = 60
 """How many files without a change may be finished early in a row. Each minute adds one to this allowance."""
+
+
+def is_identity_change(claims: CallerClaims, code: str) -> bool:
+    """Return whether an identity event is neither a refusal nor a new session, both of which can be routine."""
+    return not code and not claims.action.startswith("sts:")
 
 
 class FileSchedule:

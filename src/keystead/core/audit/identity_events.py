@@ -52,11 +52,6 @@ def is_identity_event(claims: CallerClaims) -> bool:
     return ":" in claims.action
 
 
-def is_identity_change(claims: CallerClaims, code: str) -> bool:
-    """Return whether an identity event is neither a refusal nor a new session, both of which can be routine."""
-    return not code and not claims.action.startswith("sts:")
-
-
 def build_audit_block_from_events(events: Sequence[IdentityAuditEvent], now: int) -> RecordBlock:
     """Return the audit trail block that records these events."""
     names: dict[str, int] = {}

@@ -13,8 +13,7 @@ from keystead import errors
 from keystead.core.audit import accounts, blocks
 from keystead.core.audit.archiving import compute_file_digest
 from keystead.core.audit.breaks import BreakDetector, TrailEnd
-from keystead.core.audit.file_schedule import FileSchedule
-from keystead.core.audit.identity_events import is_identity_change
+from keystead.core.audit.file_schedule import FileSchedule, is_identity_change
 from keystead.core.audit.reading import (
     HEADER_READ_BYTES,
     TrailReader,
