@@ -119,7 +119,8 @@ def test_a_later_change_of_the_own_version_does_not_hide_that_of_a_clone(site, h
     change(host)
     expire_segments(host)
     assert list_lacking(site.restore("--against", clone.data, status=REFUSED)) == [f"version 2 of key {host.first_key}"]
-    assert list_omissions(site.drill("--data", clone.data)) == [f"version 2 of key {host.first_key}"]
+    drill = site.drill("--data", clone.data, status=ExitStatus.WAITING)
+    assert list_omissions(drill) == [f"version 2 of key {host.first_key}"]
 
 
 def test_a_choice_names_a_version_that_is_only_in_the_segments_of_the_other_history(site, host):
