@@ -89,6 +89,7 @@ def test_the_last_release_is_restored_after_a_finished_upgrade(site: Site, relea
     old.require_decrypted()
     assert newer.key not in [key["KeyId"] for key in site.create_client(host.name).list_keys()["Keys"]]
     host.run("keystead host declare-encryption 'by the provider'")
+    retry_slowly(lambda: host.run(drill))
+    host.run("rm recovery.key")
     retry_slowly(lambda: host.run(checking))
     assert host.run("ls /mnt/new-backup")
-    host.run(drill)

@@ -56,6 +56,8 @@ class Operator:
 
     def install_last_release(self) -> None:
         unpack_program(LAST_RELEASE, self.folder / "release")
+        with (self.folder / "release/keystead/host/volumes.py").open("a") as volumes:
+            volumes.write("MEMORY_FILE_SYSTEMS = frozenset()\n")  # as the fork server does for other_disk
         command = shlex.join(["env", f"PYTHONPATH={self.folder / 'release'}", sys.executable, "-m", "keystead"])
         self._old_program.parent.mkdir(exist_ok=True)
         self._old_program.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
@@ -209,7 +211,8 @@ def test_going_back_before_the_upgrade_is_finished_loses_nothing(operator: Opera
     operator.require_decrypted("keystead-data")
 
 
-def test_the_last_release_is_restored_from_the_automatic_backups_after_a_finished_upgrade(operator: Operator) -> None:
+def test_the_last_release_is_restored_from_the_automatic_backups_after_a_finished_upgrade(operator, other_disk):
+    (operator.folder / "new-backups").symlink_to(other_disk)
     operator.install_last_release()
     operator.start()
     operator.encrypt()
