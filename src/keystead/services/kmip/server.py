@@ -87,6 +87,13 @@ class Application(Protocol):
         """Return the response to a message that is refused without being decoded."""
 
 
+class _StreamProtocol(asyncio.StreamReaderProtocol):
+    def eof_received(self) -> bool:
+        """Keep the connection open for the responses. Over TLS, the base class closes it."""
+        super().eof_received()
+        return True
+
+
 class _Connection(msgspec.Struct, eq=False):
     caller: KmipCaller
     writer: asyncio.StreamWriter
@@ -132,7 +139,7 @@ class KmipServer:
         """Serve KMIP clients on a listening socket until the server is stopped, then close the socket."""
         acceptor = Acceptor(
             listener,
-            lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(_READ_BUFFER_BYTES), self._serve_connection),
+            lambda: _StreamProtocol(asyncio.StreamReader(_READ_BUFFER_BYTES), self._serve_connection),
             self._close_idle_connection,
             handshake_timeout_seconds=self._limits.handshake_timeout_seconds,
             max_handshakes=self._limits.max_handshakes,
@@ -179,8 +186,9 @@ class KmipServer:
         connection = _Connection(caller, writer, memory)
         self._connections[connection] = asyncio.current_task()
         try:
-            with suppress(OSError, asyncio.IncompleteReadError):  # the client has gone, or a timeout has passed
-                await self._serve_requests(connection, reader)
+            with suppress(OSError):  # the client has gone, or a timeout has passed
+                with suppress(asyncio.IncompleteReadError):  # the client has closed its side, and may still read
+                    await self._serve_requests(connection, reader)
                 writer.close()
                 async with asyncio.timeout(_CLOSE_TIMEOUT_SECONDS):
                     await writer.wait_closed()

@@ -223,6 +223,18 @@ def test_messages_may_be_split_pipelined_and_invalid(listener):
     assert [kmip.decode_response(data)[1][0].reason for data in responses] == [Reason.INVALID_MESSAGE, None, None]
 
 
+@pytest.mark.parametrize("unfinished", [b"", kmip.encode_request(QUERY)[:9]])
+def test_a_client_that_half_closes_gets_the_responses_to_complete_requests(listener, unfinished):
+    with KmipClient(listener.add_client()) as client:
+        client.socket.sendall(2 * kmip.encode_request(QUERY) + unfinished)
+        socket.socket.shutdown(client.socket, socket.SHUT_WR)  # the method of SSLSocket would also stop decrypting
+        client.socket.suppress_ragged_eofs = False
+        with client.socket.makefile("rb") as stream:
+            data = stream.read()
+    half = len(data) // 2
+    assert [kmip.decode_response(part)[1][0].reason for part in (data[:half], data[half:])] == [None, None]
+
+
 def connect_as(listener, stack, name):
     """Connect with a new certificate of the client ``name``."""
     files = listener.add_client()
