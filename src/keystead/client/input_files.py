@@ -106,7 +106,9 @@ def _translate_pattern(pattern: str) -> str:
 
 def format_exclusion(file: InputFile) -> str:
     """Return the option that leaves out one file or directory, quoted for a shell."""
-    pattern = glob.escape(_normalize(file.name))
+    start = "/" if _normalize(file.named_path) == os.curdir else ""  # a bare name would match in every subdirectory
+    # A terminal shows the other characters as escapes, which a shell would take literally.
+    pattern = start + "".join(char if char.isprintable() else "?" for char in glob.escape(_normalize(file.name)))
     return f"--exclude {shlex.quote(pattern)}"
 
 
