@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from keystead.client.file_headers import ENCRYPTED_SUFFIXES
-from keystead.client.input_files import Exclusions, InputFile, get_own_name, is_below
+from keystead.client.input_files import Exclusions, InputFile, get_own_name, is_below, is_directory
 from keystead.host.output_file import is_temporary_name
 
 
@@ -104,11 +104,12 @@ class Leftovers:
             self.unread.append(error)
 
     def _is_gone(self, source: InputFile, output: str) -> bool:
-        """Return whether an input is known not to exist. An output is not its own input."""
+        """Return whether an input is known not to exist. Neither a directory nor the file itself is a file's input."""
         if self._exclusions.matches(source):
             return False
         try:
             os.lstat(source.name)
         except OSError as error:
             return isinstance(error, FileNotFoundError | NotADirectoryError)
-        return os.path.realpath(source.name) == os.path.realpath(output) and os.path.isfile(output)
+        is_output_itself = os.path.realpath(source.name) == os.path.realpath(output)
+        return (is_output_itself or is_directory(source.name)) and os.path.isfile(output)
