@@ -27,6 +27,7 @@ _MESSAGE_BY_BACKUP_FAULT: Final = {
     BackupFault.FULL_FAILING: "automatic full backups are failing",
     BackupFault.FULL_NEEDED: "the continuous backup cannot be restored up to now without a new full backup",
     BackupFault.HOST_ROLLED_BACK: "this host has gone back in time",
+    BackupFault.DRILL_FAILED: "no drill has opened the backups since one failed",
 }
 _NEXT_CHANGE_BY_STAGE: Final = {RotationStage.PLANNED: "add-domain-key", RotationStage.RESEALED: "retire-domain-key"}
 
@@ -63,13 +64,19 @@ def list_unchecked(domain: DescribeDomainResponse, faults: Sequence[BackupFault]
     unchecked = {}
     if faults is None:
         unchecked["automatic-backups"] = "whether automatic backups are on, and reach their target"
-    unchecked["backup-target"] = "whether the stored backups are intact, on another disk, and have had a drill"
+    unchecked["backup-target"] = (
+        "whether a restore would work: whether the target can be listed, "
+        "and whether the stored backups are intact, on another disk, and have had a drill"
+    )
     if domain.hosts:
         unchecked["other-hosts"] = "the backups and services of the other hosts"
     if _is_unfinished(domain.rotation):
         unchecked["rotation-blocker"] = "whether the coordinator can go on with the rotation"
     unchecked |= {
-        "host": "disks, clocks, the database, audit trails, the coordinator and the other services",
+        "host": (
+            "all else that the host checks, such as disks, clocks, certificates, HSMs and key stores, the database, "
+            "held or rolled-back keys, risky permissions, audit trails, and the other services"
+        ),
         "requests": "requests that are still being signed, because only operators have those files",
     }
     return [UncheckedPart(code=code, message=message) for code, message in unchecked.items()]
@@ -94,7 +101,8 @@ def _find_backup_problems(
     domain: DescribeDomainResponse, faults: Sequence[BackupFault] | None, now: int
 ) -> Iterator[FindingOfDomain]:
     for fault in faults or ():
-        yield _build_finding(fault.value, _MESSAGE_BY_BACKUP_FAULT[fault])
+        severity = "WARNING" if fault is BackupFault.DRILL_FAILED else "PROBLEM"
+        yield _build_finding(fault.value, _MESSAGE_BY_BACKUP_FAULT[fault], severity=severity)
     backup = domain.last_backup
     if backup is None:
         yield _build_finding("no-current-backup", "there is no backup", severity="MISSING")
@@ -104,7 +112,7 @@ def _find_backup_problems(
     elif backup.has_way_back is False:
         message = "the last backup cannot be restored by itself: it has no root secrets, and no member or HSM opens it"
         yield _build_finding("no-current-backup", message, severity="MISSING")
-    elif faults == [] and now - backup.taken_date * 1000 > MAX_BACKUP_AGE_MS:
+    elif faults in ([], [BackupFault.DRILL_FAILED]) and now - backup.taken_date * 1000 > MAX_BACKUP_AGE_MS:
         message = "the backup target has no full backup of the last two days"
         yield _build_finding("full-backup-overdue", message)
 

@@ -69,7 +69,8 @@ def test_a_drop_is_advised_once_nothing_needs_the_old_key(state):
 @pytest.mark.parametrize(
     ("faults", "backup", "codes"),
     [
-        *(([fault], {}, [fault]) for fault in BackupFault),
+        *(([fault], {}, [fault]) for fault in BackupFault if fault is not BackupFault.DRILL_FAILED),
+        ([BackupFault.DRILL_FAILED], {}, ["drill-failed", "full-backup-overdue"]),
         ([], {}, ["full-backup-overdue"]),
         (None, {}, []),
         (None, {"is_restorable": False}, ["no-current-backup"]),

@@ -81,7 +81,9 @@ class ContinuousBackup:
         """Return what is wrong with the backups; None while they are off, or the target has not been tried."""
         code = None if self._failure is None else parse_code(self._failure.code)
         faults = list_backup_faults(self.collect_samples(), code)
-        return faults if faults or self._has_ended_round else None
+        if not faults and not self._has_ended_round:
+            return None
+        return faults if self._read(state_files.FAILED_DRILL_FILE) is None else [*faults, BackupFault.DRILL_FAILED]
 
     async def run(self) -> None:
         """Run the continuous backup according to its current settings, until cancelled."""

@@ -23,6 +23,7 @@ class BackupFault(StrEnum):
     FULL_FAILING = "full-backup-failing"
     FULL_NEEDED = "full-backup-needed"
     HOST_ROLLED_BACK = "host-rolled-back"
+    DRILL_FAILED = "drill-failed"
 
 
 def list_backup_faults(samples: Iterable[Sample], failure: FailureCode | None) -> list[BackupFault]:

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.backup.restore.drill import record_failed_drill
 from keystead.backup.shipping.service import ContinuousBackup
 from keystead.backup.target import targets
 from keystead.core.domain.change_request import AddDomainKey
@@ -103,6 +104,27 @@ def test_shipping_resumes_after_a_stray_cancellation_and_is_reported(host):
 
     (report,) = host.run(wait_for_report())
     assert (report.host, report.recipients) == ("original", host.keys.fingerprints)
+
+
+def test_front_ends_learn_of_a_failed_drill_until_one_succeeds(site, host):
+    async def build_shipper(_):
+        return host.shipper
+
+    backup = ContinuousBackup(HostDisk(host.data / "coordinator"), build_shipper, host.clock, lambda *_, **__: None)
+
+    async def ship_once():
+        task = asyncio.create_task(backup.run())
+        async with asyncio.timeout(30):
+            while backup.list_faults() is None:  # noqa: ASYNC110 - as the coordinator does
+                await asyncio.sleep(0.05)
+        task.cancel()
+
+    record_failed_drill(host.data, host.keys.fingerprints[0], [], "a segment is damaged")
+    assert backup.list_faults() is None
+    host.run(ship_once())
+    assert backup.list_faults() == ["drill-failed"]
+    site.drill("--data", host.data)
+    assert backup.list_faults() == []
 
 
 def ship_at_shutdown(host):

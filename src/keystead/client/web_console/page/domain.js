@@ -64,6 +64,7 @@ const TONES_BY_SEVERITY = new Map([
     ["PROBLEM", "bad"],
     ["NOTE", "plain"],
 ]);
+const BACKUP_CODE_PATTERN = /backup|drill/;
 const NOTHING_CHECKED = [{ Message: "everything, because this front end is too old to give its findings" }];
 
 export function renderDomainView({ signal, caller }) {
@@ -206,7 +207,7 @@ function listSummaryFigures({ DomainId, DomainVersion, Hosts, Members, LastBacku
 
 /** A test says what a backup was when it was taken. Only the host can tell whether it still exists. */
 function describeBackup({ TestResult, TestedDate }, findings) {
-    if (findings.some((finding) => finding.Code.includes("backup"))) return "needs attention, see below";
+    if (findings.some((finding) => BACKUP_CODE_PATTERN.test(finding.Code))) return "needs attention, see below";
     const test = TestResult
         ? `last ${TestResult.toLowerCase()} ${formatRelativeTime(TestedDate)}`
         : "unencrypted, and never proved";
