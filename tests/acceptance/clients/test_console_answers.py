@@ -375,6 +375,7 @@ def test_a_taken_name_creates_no_key_and_the_next_attempt_uses_the_form(page, km
     for name, tags, refusal in (
         ("payroll", [], "already exists"),
         ("second", [("", "red")], "The value red has no name"),
+        ("second", [("team=red", "")], "Put the value in its own field"),
         ("second", [("team", "red"), ("team ", "blue")], "Two tags have the name team"),
         ("second", [("aws:team", "red"), ("", "")], "A tag is not valid"),
     ):

@@ -31,6 +31,11 @@ export function readTags(formData) {
     const tags = new Map();
     for (const [index, name] of names.entries()) {
         if (!name && values[index]) throw new ServiceError("InvalidTag", `The value ${values[index]} has no name.`);
+        if (name.includes("=") && !values[index])
+            throw new ServiceError(
+                "InvalidTag",
+                `The name ${name} has an equals sign. Put the value in its own field.`,
+            );
         if (tags.has(name)) throw new ServiceError("InvalidTag", `Two tags have the name ${name}. Clear one of them.`);
         if (name) tags.set(name, values[index]);
     }
