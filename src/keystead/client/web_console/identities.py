@@ -1,8 +1,10 @@
 """Reads all that IAM shows of the policies of an account's users and roles, and notes what it does not show."""
 
 import sys
-from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
 
 from msgspec.structs import replace
@@ -18,6 +20,10 @@ from keystead.host.client_options import ConnectionOptions
 from keystead.output.coverage import Unread
 
 _PERMISSION_ADVICE: Final = "ask for iam:List*, iam:GetUser*, iam:GetRole* and iam:GetPolicy*"
+_MAX_DENIALS_PER_ACTION: Final = 5
+"""Each denial is audited, and after the first 60 the service answers only one per second."""
+MAX_IDENTITIES_ALWAYS_READ: Final = 25
+MAX_READING_AGE_MS: Final = 5 * 60_000
 
 
 def connect_to_iam(options: ConnectionOptions, client: KmsClient) -> IamClient:
@@ -36,12 +42,52 @@ def connect_to_iam(options: ConnectionOptions, client: KmsClient) -> IamClient:
     return client.connect_to(IamClient, verify_identity_endpoint(url, client.endpoint, client.ca_bundle or ""))
 
 
+class AccountReading(NamedTuple):
+    """The users and roles of an account, as far as they could be read."""
+
+    time: int
+    """When the reading began, in milliseconds."""
+    identities: Sequence[Identity]
+    policies: tuple[ManagedPolicy, ...]
+    unread: Sequence[Unread]
+
+
+class AccountCache:
+    """Shares the readings of a large account among the pages of its keys. Several threads may use it.
+
+    Each user or role costs about four requests, and the whole account may send 50 per second. A reading for each page
+    would take ever longer while someone browses, and would throttle the account's other users of IAM.
+    """
+
+    def __init__(self, connect: Callable[[], IamClient], now: Callable[[], int]) -> None:
+        self._connect, self._now = connect, now
+        self._lock = threading.Lock()
+        self._last: AccountReading | None = None
+
+    def read(self, *, must_be_new: bool) -> tuple[AccountReading, bool]:
+        """Return a reading, and whether it was made for an earlier call."""
+        known = self._last
+        with self._lock:
+            last = self._last
+            # Whoever has waited for a reading also shares its failure, or timeouts would add up.
+            if last is not None and not must_be_new and (last is not known or self._is_worth_keeping(last)):
+                return last, True
+            reader, time = AccountReader(self._connect), self._now()
+            identities = list(reader.read_identities())
+            self._last = AccountReading(time, identities, reader.policies, reader.unread)
+            return self._last, False
+
+    def _is_worth_keeping(self, reading: AccountReading) -> bool:
+        is_recent = 0 <= self._now() - reading.time <= MAX_READING_AGE_MS
+        return is_recent and len(reading.identities) > MAX_IDENTITIES_ALWAYS_READ
+
+
 class AccountReader:
     """Reads one account once. Unlike ``access list --iam``, it needs tags and boundaries, but no access keys."""
 
     def __init__(self, connect: Callable[[], IamClient]) -> None:
         self._connect = connect
-        self._denied_actions: set[str] = set()
+        self._denials = Counter[str]()
         self._failure: Unread | None = None
         self._policies: dict[str, ManagedPolicy | None] = {}
 
@@ -53,7 +99,7 @@ class AccountReader:
     @property
     def unread(self) -> list[Unread]:
         """The missing permissions, and the failure that has ended the reading."""
-        missing = ", ".join(f"iam:{action}" for action in sorted(self._denied_actions))
+        missing = ", ".join(f"iam:{action}" for action in sorted(self._denials))
         denial = Unread(f"IAM has denied you {missing}", _PERMISSION_ADVICE) if missing else None
         return list(filter(None, [denial, self._failure]))
 
@@ -108,11 +154,13 @@ class AccountReader:
         return self._attempt(action, lambda: iam.list_all(action, member, **members)) or []
 
     def _attempt[T](self, action: str, send: Callable[[], T]) -> T | None:
+        if self._denials[action] >= _MAX_DENIALS_PER_ACTION:
+            return None
         try:
             return send()
         except errors.ServiceError as error:
             if error.code == "AccessDenied":
-                self._denied_actions.add(action)
+                self._denials[action] += 1
             elif error.code != "NoSuchEntity":  # it was deleted after it had been listed
                 raise
             return None

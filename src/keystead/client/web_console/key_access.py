@@ -1,6 +1,6 @@
 """The report of who can use a key: that of ``keystead access who``, from what the viewer may read through IAM."""
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -8,10 +8,9 @@ from msgspec.structs import replace
 from keystead.client.access.key_facts import fetch_key_facts
 from keystead.client.access.key_lookup import KeyLookup
 from keystead.client.access.principal_names import format_permissions, format_principal, join_actions
-from keystead.client.iam_client import IamClient
 from keystead.client.key_principals import list_principals, list_related_keys
 from keystead.client.kms_client import KmsClient
-from keystead.client.web_console.identities import AccountReader
+from keystead.client.web_console.identities import AccountCache
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.access.permissions import PrincipalAccess
@@ -52,23 +51,26 @@ class AccessReport(msgspec.Struct, frozen=True):
     related_keys: Sequence[str]
     command: str
     """Gives the whole answer on a host."""
+    reused_from: float | None
+    """When the users and roles were read, in seconds, unless that was done for this report."""
 
 
-def fetch_access_report(client: KmsClient, connect_to_iam: Callable[[], IamClient], name: str) -> AccessReport:
+def fetch_access_report(client: KmsClient, account: AccountCache, name: str, *, must_be_new: bool) -> AccessReport:
     """Return who can use a key; raises ServiceError and OperatorError if the key cannot be found."""
     key = fetch_key_facts(KeyLookup(client.endpoint, client.region, client.account, lambda: client), name)
-    reader, named = AccountReader(connect_to_iam), _list_named_principals(key)
-    identities = list(reader.read_identities())
-    if reader.unread:
+    reading, is_reused = account.read(must_be_new=must_be_new)
+    identities, named = list(reading.identities), _list_named_principals(key)
+    if reading.unread:
         identities += _build_stand_ins(named, client.account, identities)
     root = Identity(root_arn(client.account), client.account)
-    directory = CallerDirectory(IdentityStore((root, *identities), policies=reader.policies), HostClock().now())
+    directory = CallerDirectory(IdentityStore((root, *identities), policies=reading.policies), HostClock().now())
     unread = [Unread(f"could not read {part}", "ask for the job view") for part in key.unread]
     return AccessReport(
         [_describe_principal(access, key) for access in list_principals(key, directory, shows_progress=False)],
-        [*unread, *reader.unread, *_find_other_accounts(key, named, client.account)],
+        [*unread, *reading.unread, *_find_other_accounts(key, named, client.account)],
         list_related_keys(key),
         format_remote_command("access", "who", key.arn),
+        reading.time / 1000 if is_reused else None,
     )
 
 

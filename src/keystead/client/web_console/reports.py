@@ -1,23 +1,24 @@
 """What the page gets from the code of the commands, so that both decide alike."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
 from keystead import errors
-from keystead.client.iam_client import IamClient
 from keystead.client.key_callers import CallersQuery, fetch_callers, resolve_query
 from keystead.client.key_changes import CreateKeyOptions, add_named_key, complete_key_options
 from keystead.client.key_labels import describe_risk, fetch_labeled_key, plan_names, plan_tags
 from keystead.client.key_reports import KeyReport
 from keystead.client.kms_client import KmsClient
 from keystead.client.web_console.denials import DeniedEvent, explain_denial
+from keystead.client.web_console.identities import AccountCache
 from keystead.client.web_console.key_access import fetch_access_report
 from keystead.core.access.lockout import find_needed_labels
 
 
-class _KeyQuery(msgspec.Struct, frozen=True):
+class _AccessQuery(msgspec.Struct, frozen=True, rename="camel"):
     key: str
+    must_be_new: bool = False
 
 
 class _LabelChange(msgspec.Struct, frozen=True, rename="camel"):
@@ -39,11 +40,12 @@ class _NewKey(msgspec.Struct, frozen=True):
     policy: str | None = None
 
 
-def build_report(client: KmsClient, connect_to_iam: Callable[[], IamClient], name: str, body: bytes) -> object:
+def build_report(client: KmsClient, account: AccountCache, name: str, body: bytes) -> object:
     """Return a report, for which only reading operations are called; raises ServiceError and OperatorError."""
     match name:
         case "access":
-            return fetch_access_report(client, connect_to_iam, _decode(body, _KeyQuery).key)
+            query = _decode(body, _AccessQuery)
+            return fetch_access_report(client, account, query.key, must_be_new=query.must_be_new)
         case "callers":
             return fetch_callers(client, _decode(body, CallersQuery))
         case "period":

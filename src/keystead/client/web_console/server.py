@@ -17,10 +17,12 @@ import msgspec
 from keystead.client.iam_client import IamClient
 from keystead.client.kms_client import CallerIdentity, KmsClient
 from keystead.client.login.http_requests import HttpResponse
+from keystead.client.web_console.identities import AccountCache
 from keystead.client.web_console.reports import build_report, create_key
 from keystead.client.web_console.sessions import NO_SESSION_ERROR_CODE, SessionStore
 from keystead.core.protocols.aws_json import extension
 from keystead.errors import ForbiddenError, OperatorError, ServiceError, UnreachableError
+from keystead.host.clock import HostClock
 from keystead.host.terminal import try_print_message
 
 ALLOWED_OPERATIONS: Final = frozenset(
@@ -89,7 +91,7 @@ class ConsoleServer(ThreadingTCPServer):
         """Listen on a port, 0 for any; raises OSError."""
         super().__init__((_LOOPBACK, port), _RequestHandler)
         self.service: Final = service
-        self.connect_to_iam: Final = connect_to_iam
+        self.account: Final = AccountCache(connect_to_iam, HostClock().now)
         self.host: Final = f"{_LOOPBACK}:{self.server_address[1]}"
         self.origin: Final = f"http://{self.host}"
         self.files: Final = _load_page_files()
@@ -201,7 +203,7 @@ class _RequestHandler(BaseHTTPRequestHandler):
         if self.path == "/named-keys":
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(create_key(self.server.service, body)))
         if prefix == "/reports":
-            report = build_report(self.server.service, self.server.connect_to_iam, operation, body)
+            report = build_report(self.server.service, self.server.account, operation, body)
             return HttpResponse(HTTPStatus.OK, msgspec.json.encode(report))
         if prefix != "/operations" or operation not in ALLOWED_OPERATIONS:
             raise ServiceError("Forbidden", "The console does not allow this operation.")

@@ -7,8 +7,14 @@ import pytest
 from keystead.client import iam_client
 from keystead.client.kms_client import KmsClient, build_credentials
 from keystead.client.login.http_requests import HttpResponse
-from keystead.client.web_console.identities import AccountReader, connect_to_iam
-from keystead.errors import ForbiddenError
+from keystead.client.web_console.identities import (
+    MAX_IDENTITIES_ALWAYS_READ,
+    MAX_READING_AGE_MS,
+    AccountCache,
+    AccountReader,
+    connect_to_iam,
+)
+from keystead.errors import ForbiddenError, ServiceError
 from keystead.host.client_options import ConnectionOptions
 
 FRONT_END = "http://127.0.0.1:1"
@@ -41,3 +47,45 @@ def test_a_missing_identity_service_is_named(connect, monkeypatch):
     (unread,) = reader.unread
     assert "identity service" in unread.what
     assert "AWS_ENDPOINT_URL_IAM" in unread.next_step
+
+
+class Account:
+    """An identity service with users whose details the viewer may not read."""
+
+    def __init__(self, user_count):
+        self.user_count, self.denials, self.time = user_count, 0, 0
+        self.cache = AccountCache(lambda: self, lambda: self.time)
+
+    def list_all(self, action, _member, **_):
+        names = [f"u{number}" for number in range(self.user_count if action == "ListUsers" else 0)]
+        return [{"UserName": name, "UserId": name, "Arn": f"arn:aws:iam::000000000000:user/{name}"} for name in names]
+
+    def request(self, *_, **__):
+        self.denials += 1
+        raise ServiceError("AccessDenied", "denied")
+
+
+@pytest.mark.parametrize(
+    ("user_count", "age_ms", "must_be_new", "is_reused"),
+    [
+        (MAX_IDENTITIES_ALWAYS_READ + 1, MAX_READING_AGE_MS, False, True),
+        (MAX_IDENTITIES_ALWAYS_READ + 1, MAX_READING_AGE_MS + 1, False, False),
+        (MAX_IDENTITIES_ALWAYS_READ + 1, 1, True, False),
+        (MAX_IDENTITIES_ALWAYS_READ, 1, False, False),
+    ],
+)
+def test_only_a_recent_reading_of_a_large_account_is_reused(user_count, age_ms, must_be_new, is_reused):
+    account = Account(user_count)
+    account.cache.read(must_be_new=False)
+    account.user_count, account.time = 1, age_ms
+    reading, was_reused = account.cache.read(must_be_new=must_be_new)
+    expected = (True, 0, user_count) if is_reused else (False, age_ms, 1)
+    assert (was_reused, reading.time, len(reading.identities)) == expected
+
+
+def test_a_missing_permission_is_not_tried_for_every_user():
+    account = Account(200)
+    reading, _ = account.cache.read(must_be_new=False)
+    assert len(reading.identities) == 200
+    assert account.denials < 10
+    assert [unread.what for unread in reading.unread] == ["IAM has denied you iam:GetUser"]

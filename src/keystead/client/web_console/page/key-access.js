@@ -1,6 +1,18 @@
 // Shows who can use a key. The console process decides that with the code of `keystead access who`.
 
-import { badge, breakableName, code, command, h, mutedParagraph, notice } from "./elements.js";
+import {
+    absoluteTime,
+    asyncContent,
+    badge,
+    breakableName,
+    button,
+    code,
+    command,
+    h,
+    mutedParagraph,
+    notice,
+    setContent,
+} from "./elements.js";
 import { capitalize, formatCount, formatSentence } from "./format.js";
 import { table } from "./table.js";
 
@@ -8,11 +20,25 @@ const ACCOUNT_PATTERN = /^(?:arn:aws:iam::)?(\d{12})(?::root)?$/;
 const GRANT_ID_PATTERN = /(grant [0-9a-f]{16})[0-9a-f]{48}/; // shortened as in the list of grants
 const IDENTITY_PATTERN = /^arn:aws:(?:iam|sts)::(\d{12}):(.+)$/;
 
-export function renderAccess(report) {
-    const { principals, unread, related_keys: relatedKeys } = report;
+/** `fetchAccess` takes whether the users and roles must be read again. */
+export function renderAccess(fetchAccess) {
+    const container = h("div", {});
+    const render = (report) => renderReport(report, () => load(true));
+    const load = (mustBeNew) => setContent(container, asyncContent(fetchAccess(mustBeNew).then(render)));
+    load(false);
+    return container;
+}
+
+function renderReport(report, readAgain) {
+    const { principals, unread, related_keys: relatedKeys, reused_from: reusedFrom } = report;
     const gaps = unread.map(({ what, next_step: nextStep }) => h("li", {}, `${capitalize(what)}; ${nextStep}.`));
     const count = principals.length ? formatCount(principals.length, "principal") : "Nobody";
     return [
+        reusedFrom &&
+            mutedParagraph(
+                ["Users and roles were read at ", absoluteTime(reusedFrom), ". Later changes to them are missing. "],
+                button("Read again", readAgain, { class: "small" }),
+            ),
         gaps.length > 0 &&
             notice("warning", "This list is incomplete", h("ul", {}, gaps), [
                 "Principals and permissions may be missing. For the whole answer, run on the host: ",

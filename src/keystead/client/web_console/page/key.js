@@ -98,7 +98,7 @@ async function loadKey(id, signal, reload) {
         kmipClient,
         callForKey,
         list,
-        access: () => fetchReport("access", { key: key.Arn }, signal),
+        access: (mustBeNew) => fetchReport("access", { key: key.Arn, mustBeNew }, signal),
         reload,
     };
 }
@@ -133,7 +133,7 @@ function renderKey(key) {
             card("Aliases", asyncContent(renderAliases(key)), changeButton(key, changes.ADD_ALIAS)),
             card("Tags", asyncContent(renderTags(key)), changeButton(key, changes.ADD_TAG)),
         ),
-        card("Who can use it", asyncContent(key.access().then(renderAccess))),
+        card("Who can use it", renderAccess(key.access)),
         card("Grants", asyncContent(renderGrants(key))),
         card("Key policy", asyncContent(policy.then((text) => jsonBlock("Key policy", text)))),
     ];
