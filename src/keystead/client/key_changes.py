@@ -456,7 +456,7 @@ def _build_permission_error(key: str, action: str, reason: str | None) -> errors
     permissions = " and ".join(_PERMISSIONS_BY_RESTRICTED_ACTION[action])
     command = format_command("key", "allow", key, action)
     erasing = (
-        "the job erase covers only keys whose names all have its prefix; "
+        "if you have the job erase, it covers only keys whose names all have its prefix; "
         f"an administrator sees the names with {format_remote_command('key', 'show', key)}"
     )
     return errors.ForbiddenError(
