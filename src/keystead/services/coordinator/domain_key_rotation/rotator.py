@@ -170,9 +170,9 @@ class Rotator:
                 await self._rotations.update(last.apply_event(RotationEvent.NEXT_ROTATION_STARTED))
             old = tuple([DomainKeyId(entry.id) for entry in state.domain_keys])
             rotation = Rotation(number=number, cause=cause, begun=self._clock.now(), old=old, orders=orders)
+            await self._count_remaining_keys(rotation)
             await self._rotations.begin(rotation)
             self.rotation = rotation
-            self.remaining = RemainingKeyCounts(0, 0)
             self._report("rotation_begun", number=number, cause=cause.name.lower())
         self._wake.set()
 

@@ -261,7 +261,7 @@ def test_a_paused_or_aborted_rotation_stops_immediately(action: RotationAction, 
         rotation, keys = await start_rotation_scenario(world), 10 * KEYS_PER_BATCH_WHILE_BUSY
         await rotation.install(AddDomainKey())
         await rotation.store_records(keys)
-        await rotation.send_command(RotationAction.BEGIN)
+        assert (await rotation.send_command(RotationAction.BEGIN)).left == keys
         await rotation.send_command(RotationAction.THROTTLE, limit=KEYS_PER_BATCH_WHILE_BUSY)
         await rotation.install(AddDomainKey())
         await rotation.wait_for_stage("resealing")
