@@ -8,6 +8,7 @@ from keystead.core.identities.iam_steps import EMPTY_TRUST_POLICY
 from keystead.core.identities.managed_policies import index_default_versions
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.store import IdentityStore
+from keystead.core.policy.enforceability import is_allow_list
 
 _COMPACT_SEPARATORS: Final = (",", ":")
 
@@ -31,6 +32,8 @@ def list_lifted_limits(before: IdentityStore, after: IdentityStore) -> list[str]
         boundaries = old_texts.get(old.boundary, old.boundary), new_texts.get(new.boundary, new.boundary)
         if old.boundary and _summarize_boundary(boundaries[0]) != _summarize_boundary(boundaries[1]):
             lost.append(f"the permissions boundary {old.boundary}")
+        if old.kind == "root" and is_allow_list(old.policies) and not _list_allows(old) <= _list_allows(new):
+            lost.append("the list of what the account's principals may do")
         lines += (f"{old.arn}: {limit}" for limit in lost)
     return lines
 
@@ -52,6 +55,11 @@ def _list_lost_denies(before: Mapping[str, str], after: Mapping[str, str]) -> It
         for meaning, statement in _index_statements(text).items():
             if statement["Effect"] == "Deny" and meaning not in kept:
                 yield f"a Deny of {name}: {json.dumps(statement, separators=_COMPACT_SEPARATORS)}"
+
+
+def _list_allows(identity: Identity) -> set[str]:
+    statements = (entry for text in identity.policies for entry in _index_statements(text).items())
+    return {meaning for meaning, statement in statements if statement["Effect"] == "Allow"}
 
 
 def _summarize_boundary(boundary: str) -> set[str]:

@@ -192,6 +192,12 @@ def has_idle_allow_list(account_policies: Iterable[str]) -> bool:
     return has_allow_list and len(narrow) < len(documents)
 
 
+def is_allow_list(account_policies: Iterable[str]) -> bool:
+    """Whether an account's policies limit its principals to what they list, as a permissions boundary does."""
+    documents = [parse_policy(text, PolicyKind.ACCOUNT) for text in account_policies]
+    return bool(documents) and not any(_allows_everything(entry) for one in documents for entry in one.statements)
+
+
 def _allows_everything(statement: Statement) -> bool:
     elements = (statement.actions, statement.resources)
     is_general = all(element is not None and not element.negated and "*" in element.texts for element in elements)

@@ -81,6 +81,15 @@ def test_a_limit_that_only_moves_needs_no_answer(shell, options):
     shell.run_for_json("update", "role/app", *options.split())
 
 
+@pytest.mark.parametrize("options", ["--remove policies", "--policy open-to-all"])
+def test_an_accounts_list_of_allowed_actions_counts_as_a_boundary(shell, tmp_path, options):
+    (tmp_path / "open-to-all").write_text(json.dumps({"Statement": [ALLOW | {"Action": "*"}]}))
+    shell.run_for_json("update", "root", "--policy", "open-to-all")
+    shell.run_for_json("update", "root", "--policy", "allow")
+    assert shell.run_for_exit_status("update", "root", *options.split()) == ExitStatus.REFUSED
+    shell.run_for_json("update", "root", *options.split(), "--yes")
+
+
 def test_a_role_that_iam_has_created_gets_its_first_trust_policy_without_a_question(shell, data):
     change_role(data, lambda role: replace(role, trust=EMPTY_TRUST_POLICY))
     shell.run_for_json("update", "role/app", "--trust", "open")
