@@ -6,8 +6,12 @@ from uuid import UUID
 
 MAX_KMS_PLAINTEXT_BYTES: Final = 4096
 MAX_KMS_CIPHERTEXT_BYTES: Final = 6144
-_MESSAGE_PREFIXES: Final = (b"\x02\x04\x78", b"\x02\x05\x78")
-"""Format 2 with the two committing algorithm suites. The second byte of a KMS ciphertext is 0 or 1."""
+_MESSAGE_PREFIX: Final = b"\x02\x05\x78"
+"""Format 2 with the SDK's default algorithm suite. The second byte of a KMS ciphertext is 0 or 1.
+
+This suite adds a public key to the context of the data key. With an unsigned one, a small value whose 32 bytes an
+attacker knows would pass for the data key of a forged message.
+"""
 _BLOB_HEADER: Final = re.compile(rb"[\x01-\x03]([\x00\x01])(.{16})", re.DOTALL)
 
 
@@ -17,8 +21,8 @@ def fits_kms(plaintext: bytes) -> bool:
 
 
 def is_message(ciphertext: bytes) -> bool:
-    """Return whether this is a message of the Encryption SDK."""
-    return ciphertext.startswith(_MESSAGE_PREFIXES)
+    """Return whether this is a signed message of the Encryption SDK."""
+    return ciphertext.startswith(_MESSAGE_PREFIX)
 
 
 def fits_kms_decrypt(ciphertext: bytes) -> bool:

@@ -19,6 +19,7 @@ from botocore.exceptions import ClientError, EndpointConnectionError
 import keystead
 import keystead_client
 from keystead_client import BatchError, DecryptionError, NoKeyError, Tenants
+from keystead_client._messages import _TenantKey
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, run_keystead_command
 
@@ -234,6 +235,28 @@ def test_a_failed_item_is_no_result(shop, tenant):
         shop.tenants.decrypt_many((name, blob) for blob in blobs for name in ("nobody", tenant))
     assert list(raised.value.results) == [1, 3, 5, 7]
     assert "sss" not in repr(raised.value)
+
+
+def test_a_value_opens_only_for_its_prefix(shop, tenant, open_session):
+    staging = Tenants(f"{PREFIX}staging/", session=open_session("shop"))
+    staging.create(tenant)
+    with pytest.raises(BatchError) as raised:
+        staging.decrypt_many((tenant, shop.tenants.encrypt(tenant, bytes(size))) for size in SIZES)
+    assert [type(error) for error in raised.value.errors.values()] == [DecryptionError] * len(SIZES)
+
+
+def test_a_small_value_is_no_data_key(shop, tenant):
+    """Whoever knows one value of 32 bytes, and has its ciphertext, could otherwise forge any other without access."""
+    known = uuid.uuid4().hex.encode()
+    stored = {"KeyId": "any", "Plaintext": known, "CiphertextBlob": shop.tenants.encrypt(tenant, known)}
+    key = _TenantKey(key_id="any")
+    key.generate = lambda *_: stored
+    suites = aws_encryption_sdk.Algorithm
+    for suite in (suites.AES_256_GCM_HKDF_SHA512_COMMIT_KEY, suites.AES_256_GCM_HKDF_SHA512_COMMIT_KEY_ECDSA_P384):
+        sdk = aws_encryption_sdk.EncryptionSDKClient()
+        forged, _ = sdk.encrypt(source=b"forged", key_provider=key, algorithm=suite)
+        with pytest.raises(DecryptionError):
+            shop.tenants.decrypt(tenant, forged)
 
 
 def test_unusable_arguments_send_nothing(shop):
