@@ -12,10 +12,12 @@ from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.erasure.copies import describe_further_copies
 from keystead.backup.state import continuous_files, copy_mark
 from keystead.backup.state.drill_facts import DrillFacts
+from keystead.backup.state.earlier_backups import read_earlier_backups
 from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
 from keystead.backup.target.listing import list_target
 from keystead.backup.target.locations import open_stream, open_target
 from keystead.backup.target.targets import BackupTarget, describe_failure
+from keystead.core.backup import job_names
 from keystead.core.backup.comparison import Comparison, Records, compare_with_target
 from keystead.core.backup.last_backups import BackupSecrets
 from keystead.core.backup.stream_reports import StreamReport, find_unlisted_streams, is_known_to_follow
@@ -24,7 +26,7 @@ from keystead.host.advice import format_command
 from keystead.host.data_directory import locate_repository
 from keystead.host.system import HostClock
 from keystead.persistence.engines.engine import run_on_database
-from keystead.persistence.stores.drill_log import read_backups_by_directory
+from keystead.persistence.stores.drill_log import read_backups_by_directory, read_job_directories
 from keystead.persistence.stores.stream_reports import read_stream_reports
 
 
@@ -38,19 +40,23 @@ class _Target(NamedTuple):
 def list_possible_copies(data: Path, state: DomainState, drop_version: int, completed: int) -> list[str]:
     """Return a line for each backup that may hold a key, and for each place that cannot be checked.
 
-    The key's last domain key was dropped in ``drop_version``, no later than ``completed``. Raises OSError.
+    The key's last domain key was dropped in ``drop_version``, no later than ``completed``. ``data`` is absolute.
+    Raises OSError.
     """
     try:
         with chdir(data):  # a database's socket address may be relative to it
             extra_copies = run_on_database(locate_repository(Path()), read_backups_by_directory)
+            job_directories = run_on_database(locate_repository(Path()), read_job_directories)
             reports = run_on_database(locate_repository(Path()), read_stream_reports)
+            # A backup that is kept for a drill is also in the catalog or among the extra copies, which have its date.
+            undated = describe_further_copies(data, state, DrillFacts(), is_target_listed=True)
     except errors.RepositoryError as error:
         return [f"the backups are not known, because the database cannot be read: {error}"]
-    lines = list(_check_targets(data, state.domain.hex(), drop_version, reports))
-    # A backup that is kept for a drill is also in the catalog or among the extra copies, which have its date.
-    lines += describe_further_copies(data, state, DrillFacts(), is_target_listed=True)
-    for directory, copies in sorted(extra_copies.items()):
-        lines += _check_extra_copies(directory, [copy for copy in copies if copy.taken <= completed])
+    lines = [*_check_targets(data, state.domain.hex(), drop_version, reports), *undated]
+    # The search for undated copies skips a directory that is offline.
+    sources = {backup.target for backup in read_earlier_backups(data) if "://" not in backup.target}
+    for directory in sorted({*extra_copies, *job_directories, *sources}):
+        lines += _check_directory(directory, extra_copies.get(directory, ()), state.domain.hex(), completed)
     if copy_mark.is_known_copy(data):
         lines.append(f"{copy_mark.describe_copy(data)}, and the original may have the key")
     catalog = continuous_files.read_catalog(data)
@@ -109,13 +115,18 @@ def _list_backups(target: _Target, domain: str) -> Comparison:
     return compare_with_target(directories, {}, records)
 
 
-def _check_extra_copies(directory: str, older: Sequence[BackupSecrets]) -> Iterator[str]:
-    if not older:
+def _check_directory(directory: str, recorded: Sequence[BackupSecrets], domain: str, completed: int) -> Iterator[str]:
+    """Date the files by their records and by their names, because a reverted database forgets some."""
+    older = {copy.file for copy in recorded if copy.taken <= completed}
+    if not directory:  # up to version 0.11, the record of a file did not name it
+        yield from (f"the directory of the extra copy {file} is not recorded" for file in sorted(older)[:1])
         return
     try:
         present = call_in_time(os.listdir, directory)
     except OSError, ValueError, errors.PeerUnavailable:
-        yield f"the directory of the extra copy {Path(directory, older[0].file)} cannot be listed"
+        yield f"{directory} cannot be listed"
         return
-    if found := [copy.file for copy in older if copy.file in present]:
+    names = {file: job_names.parse_name(file) for file in present if not job_names.is_of_other_domain(file, domain)}
+    older.update(file for file, name in names.items() if name is not None and name.time <= completed)
+    if found := sorted(older.intersection(present)):
         yield f"extra copies that may be from before the drop: {len(found)}, such as {Path(directory, found[0])}"

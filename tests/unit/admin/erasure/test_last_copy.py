@@ -1,6 +1,7 @@
 """The claim that the last copy of a key is gone needs a record of each backup, and a listing of each place."""
 
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -8,6 +9,7 @@ from keystead.admin.erasure.last_copy import list_possible_copies
 from keystead.backup.state import copy_mark
 from keystead.core.domain.change_request import AddDomainKey
 from keystead.host.system import HostClock
+from tests.backup_files import write_unencrypted_file
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow
@@ -65,6 +67,42 @@ def test_an_extra_copy_counts_until_its_directory_shows_that_it_is_gone(site, ho
     assert "cannot be listed" in list_copies(host, now)
     extra.mkdir()
     assert list_copies(host, now) == ""
+
+
+def test_an_unencrypted_file_counts_also_while_its_directory_is_away(site, host):
+    nightly = site.folder / "nightly"
+    nightly.mkdir()
+    write_unencrypted_file(host.data, nightly / "old.backup", root_slots=True)
+    site.run_command("backup", "--to", nightly, "--data", host.data)
+    assert "old.backup" in list_copies(host)
+    nightly.rename(site.folder / "unmounted")
+    assert f"{nightly} cannot be listed" in list_copies(host)
+
+
+def test_an_extra_copy_counts_although_the_database_has_forgotten_it(site, host):
+    nightly = site.folder / "nightly"
+    nightly.mkdir()
+    recorded = Path(site.run_command("backup", "--to", nightly, "--data", host.data)["file"])
+    revert = host.take_snapshot()
+    forgotten = Path(site.run_command("backup", "--to", nightly, "--data", host.data)["file"])
+    revert()
+    recorded.unlink()
+    (nightly / "keystead-20200101T000000Z.0123456789abcdef-0-01234567.age").touch()  # of another domain
+    assert list_copies(host) == ""
+    assert f"1, such as {forgotten}" in list_copies(host, HostClock().now() + 2_000)
+
+
+def test_the_source_of_a_restore_counts_while_it_is_away(site, host):
+    shutil.copytree(site.target, usb := site.folder / "usb")
+    shutil.rmtree(host.stream)
+    restored = site.restore_host("restored", "--from", usb)
+    copy_mark.take_over(restored.data)
+    restored.set_up()
+    assert str(usb) in list_copies(restored)
+    usb.rename(site.folder / "unplugged")
+    assert f"{usb} cannot be listed" in list_copies(restored)
+    usb.mkdir()
+    assert str(usb) not in list_copies(restored)
 
 
 def test_a_restored_copy_cannot_speak_for_its_original(host):
