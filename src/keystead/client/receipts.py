@@ -16,6 +16,7 @@ from keystead.core.domain.state import DomainState
 from keystead.core.keys import erasure_statement as statements
 from keystead.core.keys import receipt as receipts
 from keystead.core.keys import short_statement
+from keystead.core.keys.erasure_summary import compute_statement_fingerprint
 from keystead.core.keys.erasure_text import Claims, format_day
 from keystead.core.keys.receipt import ShreddingReceiptBody
 from keystead.core.text import decode_text
@@ -239,6 +240,9 @@ def _verify_history_with_fingerprint(
     # A fingerprint covers the domain ID, so this also stops a forger who brings a domain of their own.
     if fingerprint not in statement.fingerprints.values():
         raise errors.NotPinned("the domain never had that fingerprint in the history that it shows")
+    # Stops whoever has the disks of former modules from getting around their withdrawn fingerprint with this format.
+    if domain is None and fingerprint != compute_statement_fingerprint(statement.state_of_signers):
+        raise errors.NotPinned("its receipt is from other security modules than those with that fingerprint")
     return statement
 
 

@@ -131,7 +131,7 @@ def test_the_history_ties_the_fingerprint_to_the_domain_id(tmp_path, capsys):
         {"since_version": 0, "value": first},
         {"since_version": version, "value": second},
     ]
-    assert run_cli([*verify, "--fingerprint", first]) == ExitStatus.DONE
+    assert run_cli([*verify, "--fingerprint", first, "--domain", domain_id]) == ExitStatus.DONE
     assert capsys.readouterr().out.endswith(
         f"From version {version}, the domain has the statement fingerprint {second}\n"
     )
@@ -139,6 +139,19 @@ def test_the_history_ties_the_fingerprint_to_the_domain_id(tmp_path, capsys):
         run_cli([*verify, "--fingerprint", format_fingerprint(bytes(32)), "--domain", domain_id]) == ExitStatus.REFUSED
     )
     assert run_cli([*verify, "--fingerprint", second, "--domain", "ab" * 32]) == ExitStatus.REFUSED
+
+
+def test_a_fingerprint_alone_accepts_no_receipt_of_other_modules(tmp_path):
+    """Whoever has the disk of a replaced module could otherwise get around its withdrawn fingerprint with format 2."""
+    domain = BoundedDomain(modules=1).shred_new_key().rotate()
+    receipt, withdrawn = domain.make_receipt(), format_fingerprint(compute_statement_fingerprint(domain.state))
+    domain.add()
+    domain.remove(domain.hosts[0])
+    published = format_fingerprint(compute_statement_fingerprint(domain.state))
+    (tmp_path / "file").write_bytes(build_statement(receipt, domain.read_directory(), [], Claims()))
+    verify = ["shred", "verify", str(tmp_path / "file"), "--fingerprint"]
+    assert run_cli([*verify, published]) == ExitStatus.REFUSED
+    assert run_cli([*verify, withdrawn]) == ExitStatus.DONE
 
 
 def test_what_mail_programs_change_is_ignored(content):
