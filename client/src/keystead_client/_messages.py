@@ -1,7 +1,7 @@
 """Encrypts and decrypts messages of the AWS Encryption SDK, with one request to KMS for each."""
 
 from collections.abc import Callable, Mapping
-from io import BytesIO
+from io import BytesIO, IOBase
 from typing import Any, Final
 
 from aws_encryption_sdk import EncryptionSDKClient
@@ -80,12 +80,15 @@ def decrypt_message(message: bytes, decrypt_data_key: Callable[[bytes, Mapping[s
     key = _TenantKey(key_id="any")
     key.decrypt = decrypt_data_key
     source = BytesIO(message)
+    stream = _SDK.stream(mode="decrypt", source=source, key_provider=key)
     try:
-        plaintext, _ = _SDK.decrypt(source=source, key_provider=key)
+        plaintext = stream.read()  # to the end, so the signature is verified
     except MemoryError:
         raise
     except Exception:  # for a damaged message, the SDK also raises the errors of struct, codecs and cryptography
         if key.failure is not None:
             raise
         return None
+    finally:
+        IOBase.close(stream)  # after a failure, the SDK's own close logs one traceback, and prints another
     return None if source.read(1) else bytes(plaintext)  # the SDK ignores what follows a message

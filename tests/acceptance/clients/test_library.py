@@ -112,7 +112,7 @@ def test_a_value_opens_only_for_its_tenant_and_context(service, shop, tenant):
                 tenants.decrypt(name, blob, context=context)
 
 
-def test_a_damaged_value_is_no_other_error(shop, tenant):
+def test_a_damaged_value_is_no_other_error_and_logs_nothing(shop, tenant, caplog):
     for size in (5, 5000):
         blob = shop.tenants.encrypt(tenant, bytes(size))
         positions = {*range(0, min(len(blob), 400), 7), len(blob) - 1}
@@ -122,6 +122,7 @@ def test_a_damaged_value_is_no_other_error(shop, tenant):
             shop.tenants.decrypt_many((tenant, value) for value in damaged)
         assert raised.value.results == {}
         assert {type(error) for error in raised.value.errors.values()} == {DecryptionError}
+    assert not caplog.records
 
 
 def test_plain_aws_clients_read_and_write_the_same_values(shop, tenant, open_session):
