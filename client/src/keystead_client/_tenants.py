@@ -2,6 +2,7 @@
 
 import re
 import secrets
+import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from typing import Any, Final, TypeAlias
@@ -21,6 +22,9 @@ _NAME: Final = re.compile(r"[A-Za-z0-9/_-]{1,250}")
 _TENANT_PAIR: Final = "tenant"
 _RESERVED_PAIR_PREFIX: Final = "aws-crypto-"
 _WRONG_VALUE_CODES: Final = ("IncorrectKeyException", "InvalidCiphertextException")
+_TOMBSTONE_STATUSES: Final = ("SHRED_PENDING", "SHRED_COMPLETE")
+_MAX_STALE_SECONDS: Final = 1
+"""For so long after a change, Keystead may still answer from the key's earlier record."""
 
 
 class Tenants:
@@ -62,9 +66,9 @@ class Tenants:
         try:
             self._keystead.shred_key(KeyId=arn)
         except (ClientError, BotoCoreError) as error:
-            # A lost response leaves a key without a name, which the job erase no longer covers.
-            if not self._has_tombstone(arn):
-                error.add_note(f"The key is {arn}. If it has lost its name, an earlier attempt may have erased it.")
+            # After a lost response, boto3 repeats the request. The job erase no longer covers the key by then.
+            if not self._was_just_erased(arn):
+                error.add_note(f"The key is {arn}. Keep this ARN, because an erased key cannot be found by its name.")
                 raise
         return arn
 
@@ -207,11 +211,30 @@ class Tenants:
 
     def _has_tombstone(self, key: str) -> bool:
         """Return whether Keystead shows that this key is destroyed. A denial or an outage is no evidence."""
+        return self._fetch_shredding_status(key) in _TOMBSTONE_STATUSES
+
+    def _was_just_erased(self, arn: str) -> bool:
+        """Return whether a key that the caller could describe a moment ago is destroyed now.
+
+        A caller with a prefix may not see the tombstone. But only the destruction both hides a key from DescribeKey and
+        takes its name, on which that right rests. A key that is merely past its end date keeps its name.
+        """
+        time.sleep(_MAX_STALE_SECONDS)
+        status = self._fetch_shredding_status(arn)
+        if status != "AccessDeniedException":
+            return status in _TOMBSTONE_STATUSES
         try:
-            status = self._keystead.describe_shredding(KeyId=key)["ShreddingStatus"]
-        except ClientError, BotoCoreError:
-            return False
-        return status in {"SHRED_PENDING", "SHRED_COMPLETE"}
+            self._kms.describe_key(KeyId=arn)
+        except (ClientError, BotoCoreError) as error:
+            return get_error_code(error) == "NotFoundException"
+        return False
+
+    def _fetch_shredding_status(self, key: str) -> str:
+        """Return the key's status, or else the code of the refusal; empty after an outage."""
+        try:
+            return str(self._keystead.describe_shredding(KeyId=key)["ShreddingStatus"])
+        except (ClientError, BotoCoreError) as error:
+            return get_error_code(error)
 
 
 def _is_never_erased(_key: str) -> bool:

@@ -183,10 +183,19 @@ def test_only_a_tombstone_makes_a_missing_key_an_erased_one(service, shop, tenan
             shop.tenants.decrypt(tenant, blob)
 
 
-def test_a_repeated_erasure_does_not_lose_the_arn(shop, tenant, open_session):
+def test_erase_survives_a_retry(shop, tenant, open_session):
     session, arn = open_session("eraser"), shop.tenants.create(tenant)
     repeat_first_request(session, "ShredKey")
-    with pytest.raises(ClientError, match=arn + r"\. If it has lost its name"):
+    assert Tenants(PREFIX, session=session).erase(tenant) == arn
+
+
+def test_a_key_that_only_loses_its_name_does_not_pass_for_erased(service, shop, tenant, open_session):
+    def delete_name(**_):
+        service.create_client().delete_alias(AliasName=f"alias/{PREFIX}{tenant}")
+
+    session, arn = open_session("eraser"), shop.tenants.create(tenant)
+    session.events.register("before-call.*.ShredKey", delete_name)
+    with pytest.raises(ClientError, match=f"(?s)AccessDenied.*The key is {arn}"):
         Tenants(PREFIX, session=session).erase(tenant)
 
 
