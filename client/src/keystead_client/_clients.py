@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 import boto3
 from botocore.config import Config
+from botocore.exceptions import NoRegionError
 from botocore.loaders import Loader
 
 Client: TypeAlias = Any
@@ -17,16 +18,20 @@ _MODELS: Final = str(Path(__file__).with_name("models"))
 _SERVICE_NAME: Final = "keystead-client"
 """Not ``keystead``, so that it never meets a model that ``keystead client-model`` has installed."""
 _AWS_DOMAINS: Final = (".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu", ".api.aws")
+_SETUP_ADVICE: Final = "set AWS_PROFILE to the profile that keystead access grant wrote"
 
 
 def create_clients(session: boto3.Session) -> tuple[Client, Client]:
-    """Return both clients for the session's KMS endpoint; raises ValueError if that belongs to AWS."""
-    kms = session.client("kms")
+    """Return both clients for the session's KMS endpoint; raises ValueError if that is unset or belongs to AWS."""
+    try:
+        kms = session.client("kms")
+    except NoRegionError:
+        raise ValueError(f"no region is set for Keystead: {_SETUP_ADVICE}, or set AWS_DEFAULT_REGION") from None
     endpoint = kms.meta.endpoint_url
     if (urlsplit(endpoint).hostname or "").endswith(_AWS_DOMAINS):
         raise ValueError(
             f"no endpoint is set for Keystead, so plaintexts would go to {endpoint}: "
-            "use the profile that keystead access grant wrote, or set AWS_ENDPOINT_URL_KMS"
+            f"{_SETUP_ADVICE}, or set AWS_ENDPOINT_URL_KMS"
         )
     # The service validates every request. botocore would miss the items that ``speed_up_batches`` sets aside.
     config = Config(signature_version=kms.meta.config.signature_version, parameter_validation=False)

@@ -115,6 +115,8 @@ class Tenants:
         return _require_all_results(outcomes)
 
     def _build_alias(self, tenant: str) -> str:
+        if not isinstance(tenant, str):
+            raise TypeError(f"a tenant's name must be a string, not {type(tenant).__name__}")
         if not tenant or not _NAME.fullmatch(self._prefix + tenant):
             raise ValueError(
                 f"{tenant!r} cannot be the name of a tenant: use letters, digits, '/', '_' and '-', "
@@ -253,7 +255,7 @@ def _translate_error(error: ClientError, value: Value, is_erased: Callable[[str]
     key_id = _formats.read_key_id(value.content)
     if key_id is not None and is_erased(key_id):
         return NoKeyError(f"{message}, and the value's key {key_id} was erased", tenant=value.tenant, erased=True)
-    return NoKeyError(f"{message}: check the name, or call create for a new tenant", tenant=value.tenant)
+    return NoKeyError(f"{message}: the name is wrong, or its key is gone or was never created", tenant=value.tenant)
 
 
 def _build_decryption_error(value: Value) -> DecryptionError:

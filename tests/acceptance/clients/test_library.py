@@ -280,6 +280,9 @@ def test_unusable_arguments_send_nothing(shop):
         with pytest.raises(TypeError) as raised:
             shop.tenants.encrypt_many([("acme", b"fine"), item])
         assert "4111" not in str(raised.value)
+    for name in (0, 7, uuid.uuid4()):
+        with pytest.raises(TypeError, match="must be a string"):
+            shop.tenants.create(name)
     for prefix in ("", "tenant/*", "alias/tenant/"):
         with pytest.raises(ValueError, match="write it like"):
             Tenants(prefix)
@@ -289,6 +292,8 @@ def test_unusable_arguments_send_nothing(shop):
 def test_a_session_without_an_endpoint_is_refused():
     with pytest.raises(ValueError, match="no endpoint is set"):
         Tenants(PREFIX, session=boto3.Session("id", "secret", region_name="us-east-1"))
+    with pytest.raises(ValueError, match="set AWS_PROFILE"):
+        Tenants(PREFIX, session=boto3.Session("id", "secret"))
 
 
 def test_the_wheel_works_without_the_server_and_turns_on_no_plugin(tmp_path, profiles):
