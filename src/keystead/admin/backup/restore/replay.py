@@ -263,7 +263,11 @@ def _list_segment_chains(store: SegmentStore, numbers: Sequence[int], until: int
     while (newest := store.read_newest(numbers)) is not None:
         chain = newest.segment.chain
         first = bisect_left(numbers, chain.first_number)
-        yield _SegmentsToReplay(chain, numbers[first:], later is None or _is_rollback_after(until, chain, later))
+        if later is not None and _is_rollback_after(until, chain, later):
+            # The later chain shows where this one has ended, so a last segment that is missing stops the replay.
+            yield _SegmentsToReplay(chain, sorted({*numbers[first:], later.first_number - 1}), is_newest=True)
+        else:
+            yield _SegmentsToReplay(chain, numbers[first:], is_newest=later is None)
         numbers, later = numbers[:first], chain
 
 

@@ -13,6 +13,7 @@ from keystead.core.domain.change_request import AddOperator, RemoveOperator
 from keystead.core.identities.principals import Identity
 from keystead.core.identities.store import SealingKeyPurpose, rotate_session_key
 from keystead.host.terminal import ExitStatus
+from keystead.output.formatting import format_time
 from keystead.persistence.history.journal import SqlJournal
 from tests.backup_files import write_unencrypted_file
 from tests.simulators import backup_host
@@ -116,6 +117,24 @@ def test_a_revert_that_undid_only_an_access_key_s_revocation_is_a_gap(site, host
     assert "went back in time" in site.restore(status=REFUSED)["gaps"][0]
     host.back_up()
     site.restore()
+
+
+def test_the_state_before_a_revert_is_complete_only_with_the_last_segment_before_it(site, host):
+    files = [host.data / "authentication/credentials.sealed", host.data / "coordinator/continuous-backup.progress"]
+    snapshot = {file: file.read_bytes() for file in files}
+    host.idle()
+    host.revoke_access_key()
+    last = host.ship()
+    until = format_time(host.clock.now() + 5_000)
+    host.clock.offset += 10_000
+    for file, content in snapshot.items():
+        file.write_bytes(content)
+    host.start_coordinator()
+    host.ship()
+    assert site.restore("--until", until)["gaps"] == []
+    # The host has noticed its revert by that segment, which the target loses afterwards.
+    last.unlink()
+    assert last.name in site.restore("--until", until, status=REFUSED)["gaps"][0]
 
 
 def test_a_host_with_another_recovery_key_is_a_gap_until_it_is_accepted(site, host):
