@@ -26,11 +26,13 @@ from keystead.admin.backup.status.read_back import request_read_back
 from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.archive import unpack_stream
-from keystead.backup.full.scratch import create_scratch
+from keystead.backup.full.scratch import Scratch, create_scratch
 from keystead.backup.state import continuous_files, copy_mark, full_files
-from keystead.backup.target.targets import describe_failure, parse_segment_number
-from keystead.core.backup.inventory import Inventory, MaterialIds, RestoredKeys
-from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, Refusal, UsageError
+from keystead.backup.state.state_files import REPLAY_START_POSITION_FILE, RestoreStartingPoint
+from keystead.backup.target.targets import SegmentStore, describe_failure, format_segment_name, parse_segment_number
+from keystead.core.backup.inventory import Inventory, MaterialIds, RestoredKeys, summarize_entries
+from keystead.core.backup.segments import derive_stream_id
+from keystead.errors import ForbiddenError, FormatError, OperatorError, PeerUnavailable, Refusal, UsageError
 from keystead.host.advice import format_command, is_cluster_selected
 from keystead.host.data_directory import DOMAIN_DIRECTORY
 from keystead.host.exit_status import ExitStatus
@@ -42,6 +44,11 @@ from keystead.primitives import age
 
 _MAX_NAMED_KEYS: Final = 3
 _NOT_OPENED: Final = "no recovery key that was given opens it; name the key of its time with --old-recovery-key"
+
+_CHANGES_NOT_FOUND: Final = (
+    "it is from before a restore, and may have the only key to later changes in another target; "
+    "check it as in docs/how-to/back-up-and-restore.md#before-you-delete-a-backup, and delete it yourself"
+)
 
 
 class DeletionOptions(NamedTuple):
@@ -200,10 +207,11 @@ class CopyComparison:
         # One authentic copy can record the destruction of a key that an older one has.
         shared = {id(content): content for opened in self._opened.values() for content in opened.contents}
         authentic = [inventory for content in shared.values() for inventory in content.history]
+        places = list(dict.fromkeys([self._options.source.target, *(copy.place for copy in copies)]))
         plan = _Plan()
         for copy in copies:
             if not copy.is_encrypted:
-                self._try_to_read([copy], partial(self._read_unencrypted, copy))
+                self._try_to_read([copy], partial(self._read_unencrypted, copy, places))
             if (opened := self._opened.get(copy)) is None:
                 plan.kept[copy] = self._problems.get(copy, _NOT_OPENED)
             elif lacking := self._list_lacking_keys(copy, opened, authentic):
@@ -227,7 +235,7 @@ class CopyComparison:
             backups = [backup for backup in stream.backups if backup.path in copies]
             if backups and stream.newest.domain != self._domain:
                 self._problems |= {copies[backup.path]: "it is of another installation" for backup in backups}
-            elif stream.directory is not None and stream.id == self._current.stream.id:
+            elif stream.id == self._current.stream.id:
                 self._problems |= {copies[backup.path]: "the drill has restored from it" for backup in backups}
             elif backups:
                 self._read_stream(replace(stream, backups=backups), copies, unpacker)
@@ -253,16 +261,56 @@ class CopyComparison:
             else:
                 self._opened[copy] = _OpenedCopy([found[backup.path], *changes], segments)
 
-    def _read_unencrypted(self, copy: LastingCopy) -> None:
-        directory = _open_place(copy.place, self._options.source).open_directory("")
+    def _read_unencrypted(self, copy: LastingCopy, places: Sequence[str]) -> None:
         self._dialog.report_progress(f"opening {copy.location}")
         with create_scratch() as scratch:
-            manifest = unpack_stream(age.join_pieces(directory.download(copy.path)), *scratch)
-            summaries.verify_unpacked_backup(replace(manifest, domain=self._domain), scratch.directory)
-            history = contents.read_database(scratch.database, manifest.taken)
-            proof = prove_backup(scratch.directory, self._domain, dialog=self._dialog)
-            material_ids = proof.material_ids or (self._open_with_member(scratch.directory) or proof).material_ids
-        self._opened[copy] = _OpenedCopy([_Content(history, lambda: material_ids)])
+            history = contents.read_database(scratch.database, self._unpack(copy, scratch).manifest.taken)
+            material_ids = self._read_material_ids(scratch.directory)
+            start = continuous_files.read_state_file(
+                scratch.directory, REPLAY_START_POSITION_FILE, RestoreStartingPoint
+            )
+        # The file may have the only key to a continuous backup, whose changes would then be lost with it.
+        changes = []
+        if start is not None and derive_stream_id(start.stream_key) != self._current.stream.id:
+            changes = list(self._read_later_changes(copy, start, places))
+            if not changes and history[0].checkpoint.epoch != self._current.inventories[0].checkpoint.epoch:
+                self._problems[copy] = _CHANGES_NOT_FOUND
+                return
+        self._opened[copy] = _OpenedCopy([_Content(history, lambda: material_ids), *changes])
+
+    def _unpack(self, copy: LastingCopy, scratch: Scratch) -> summaries.BackupSummary:
+        directory = _open_place(copy.place, self._options.source).open_directory("")
+        manifest = unpack_stream(age.join_pieces(directory.download(copy.path)), *scratch)
+        return summaries.verify_unpacked_backup(replace(manifest, domain=self._domain), scratch.directory)
+
+    def _read_later_changes(
+        self, copy: LastingCopy, start: RestoreStartingPoint, places: Sequence[str]
+    ) -> Iterator[_Content]:
+        """Yield the content of an unencrypted file's stream in each place that has it."""
+        stream_id = derive_stream_id(start.stream_key)
+        for place in places:
+            unread: list[int] = []
+            with suppress(ForbiddenError, FileNotFoundError):
+                source = _open_place(place, self._options.source)
+                store = SegmentStore(source.open_directory(stream_id), start.stream_key)
+                if store.list_numbers(0):
+                    entries = summarize_entries(contents.read_segments(store, self._dialog, unread.append))
+                    read = partial(self._replay_changes, copy, source, stream_id)
+                    yield _Content([entry for _, entry in entries], read)
+            if unread:
+                raise FormatError(f"its later changes in {stream_id}/{format_segment_name(unread[0])} are damaged")
+
+    def _replay_changes(self, copy: LastingCopy, source: ReplayOptions, stream_id: str) -> MaterialIds:
+        """Return the material IDs at the end of an unencrypted file's stream; none if its keys do not open."""
+        with suppress(OSError, OperatorError, PeerUnavailable, Refusal), create_scratch() as scratch:
+            summary = self._unpack(copy, scratch)
+            summaries.apply_changes(scratch.directory, summary, source, source.open_directory(stream_id), self._dialog)
+            return self._read_material_ids(scratch.directory)
+        return {}
+
+    def _read_material_ids(self, directory: Path) -> MaterialIds:
+        proof = prove_backup(directory, self._domain, dialog=self._dialog)
+        return proof.material_ids or (self._open_with_member(directory) or proof).material_ids
 
     def _open_with_member(self, directory: Path) -> ProofResult | None:
         with suppress(OperatorError, Refusal):  # a medium follows no domain backwards, so the keys then stay closed

@@ -17,7 +17,8 @@ from keystead.backup.full.archive import unpack_archive
 from keystead.backup.state import copy_mark
 from keystead.backup.state.continuous_files import write_state_file
 from keystead.backup.state.drill_facts import DrillFacts
-from keystead.backup.state.state_files import PREDECESSORS_FILE
+from keystead.backup.state.origin import identify_origin
+from keystead.backup.state.state_files import PREDECESSORS_FILE, SETTINGS_FILE, BackupSettings
 from keystead.host.exit_status import ExitStatus
 from keystead.output.formatting import format_time
 from keystead.output.printing import TerminalDialog
@@ -144,6 +145,42 @@ def test_extra_copies_that_a_restore_has_not_seen_are_named_and_go(site, host):
     site.run_command("backup", "--to", nightly, "--keep", 1, "--data", restored.data)
     assert old in summarize_lasting_copies(restored.data)[0]
     assert delete(restored, "--yes")["deleted"] == [old]
+
+
+def test_the_files_that_the_drill_has_restored_from_stay(site, monkeypatch):
+    original = site.create_host()
+    earlier = original.run_job()["file"]
+    original.create_key()
+    original.run_job()
+    monkeypatch.setattr(backup_host.BackupHost, "start_backups", lambda host: host)  # its services are not running yet
+    restored = restore(site, "--from", earlier)
+    assert delete(restored, "--yes", status=ExitStatus.WAITING)["deleted"] == []
+
+
+@pytest.mark.parametrize("changes", ["restored", "left out", "damaged", "elsewhere"])
+def test_an_unencrypted_file_stays_unless_the_changes_that_it_opens_were_restored(site, changes):
+    original = site.create_host()
+    settings = BackupSettings(bytes(32), str(site.target), None, 0, origin=identify_origin(original.data))
+    write_state_file(original.data, SETTINGS_FILE, settings)
+    (site.target / settings.place.stream_id).mkdir()
+    original.start_backups()
+    file = site.target / "old.backup"
+    write_unencrypted_file(original.data, file, root_slots=True)
+    original.clock.offset += 5_000
+    until = ("--until", format_time(original.clock.now())) * (changes != "restored")
+    original.clock.offset += 5_000
+    original.create_key()
+    original.call("RotateKeyOnDemand", original.first_key)
+    last = original.ship()
+    site.run_command("restore", file, "--changes-from", site.target, *until, "--data", "restored")
+    if changes == "damaged":
+        last.write_bytes(last.read_bytes()[:-1])
+    elif changes == "elsewhere":
+        original.stream.rename(site.folder / "elsewhere")
+    restored = backup_host.BackupHost(site, site.folder / "restored", original.domain)
+    copy_mark.take_over(restored.data)
+    delete(restored.set_up(), "--yes", status=ExitStatus.DONE if changes == "restored" else ExitStatus.WAITING)
+    assert file.exists() is (changes != "restored")
 
 
 def test_an_unencrypted_file_stays_if_it_does_not_match_its_manifest(data, tmp_path):
