@@ -15,14 +15,14 @@ from keystead.core.ports import Disk
 from keystead.errors import FormatError, PeerUnavailable, SealError
 from keystead.primitives.digest import sha256
 
-_NAME_PATTERN: Final = re.compile(r"settings-[0-9]{16}-[0-9a-f]{16}")
+NAME_PATTERN: Final = re.compile(r"settings-[0-9]{16}-[0-9a-f]{16}")
 _NAME_HASH_BYTES: Final = 8
 
 
 def read_latest_notice(directory: BackupTarget, notice_key: bytes, after: int = 0) -> Notice | None:
     """Return the authentic notice with the highest revision above ``after``; raises OSError, PeerUnavailable."""
     notices = []
-    for name in filter(_NAME_PATTERN.fullmatch, directory.list_names(_format_name_prefix(after + 1))):
+    for name in filter(NAME_PATTERN.fullmatch, directory.list_names(_format_name_prefix(after + 1))):
         with suppress(FormatError, SealError):
             notices.append(open_notice(notice_key, directory.read(name, MAX_NOTICE_BYTES) or b""))
     # One command writes the end of the old directory and the notice of the new one. A directory with both is the new

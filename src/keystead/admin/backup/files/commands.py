@@ -8,7 +8,7 @@ from pathlib import Path, PurePosixPath
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.common import advice, stored_objects, ways
+from keystead.admin.backup.common import advice, stored_objects, target_parts, ways
 from keystead.admin.backup.common.memory_check import RESTORE, RESTORE_AGAINST, MemoryCheck
 from keystead.admin.backup.common.proof import describe_failed_test, prove_backup
 from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
@@ -259,6 +259,7 @@ def restore_backup(
     with ResultBuilder(dialog) as builder:
         if source is None:
             builder.add_remarks([_describe_later_changes(summary, is_compared=against is not None)])
+        builder.add_remarks(map(Remark, target_parts.name_parts_beside(archive, uses_changes=source is not None)))
         builder.add(_describe_restore(summary, data))
         if not dry_run:
             builder.add_remarks(stored_objects.find_missing_objects(data, against))

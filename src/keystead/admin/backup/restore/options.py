@@ -74,7 +74,7 @@ def choose_regions(survey: Survey, options: RestoreOptions, preferred: str | Non
             raise _explain_missing_backup(survey, options, prefix)
     newest = {backup.description.domain: backup for backup in usable}
     named = list(filter(options.is_named, usable))
-    first = _choose_first_region(newest, named, preferred)
+    first = _choose_first_region(newest, named, preferred, options.source)
     regions = {first.description.region: first.description.domain}
     for backup in [*usable, *named]:
         if _find_main_domain(backup) == first.description.domain:
@@ -86,7 +86,7 @@ def choose_regions(survey: Survey, options: RestoreOptions, preferred: str | Non
 
 
 def _choose_first_region(
-    newest: dict[str, FoundBackup], named: list[FoundBackup], preferred: str | None
+    newest: dict[str, FoundBackup], named: list[FoundBackup], preferred: str | None, source: ReplayOptions
 ) -> FoundBackup:
     eligible = named or newest.values()
     matching = [one for one in eligible if preferred in {one.description.domain, one.description.region}]
@@ -99,7 +99,8 @@ def _choose_first_region(
     if len(domains) > 1 or not domains <= newest.keys():
         problem = "backups of several domains" if len(domains) > 1 else "no usable backup of the host's first region"
         listed = "; ".join(map(_describe_choice, newest.values()))
-        raise UsageError(f"the target has {problem}", f"choose with --backup: {listed}")
+        step = f"{target_parts.suggest_all_regions(source)}choose with --backup: {listed}"
+        raise UsageError(f"the target has {problem}", step)
     return newest[domains.pop()]
 
 
@@ -119,14 +120,15 @@ def _describe_choice(backup: FoundBackup) -> str:
 
 def _explain_missing_backup(survey: Survey, options: RestoreOptions, prefix: str) -> OperatorError:
     target = options.source.target
-    if not survey.streams and (error := target_parts.explain_other_part(options.source)):
+    if not survey.streams and (error := target_parts.explain_other_part(options.source, survey)):
         return error
+    last_resort = target_parts.suggest_unencrypted_file(options.source, survey)
     rejected = [(path, reason) for path, reason in survey.rejected.items() if path.startswith(prefix)]
     if rejected and (not survey.streams or options.source.until is None):
         path, reason = rejected[-1]
         return UnusableBackupsError(
             f"the recovery key opens no backup in {target}; {path}: {reason}",
-            "use another recovery key, or another copy of the target",
+            f"use another recovery key, or another copy of the target{last_resort}",
         )
     if survey.streams and options.source.until is not None:
         advice = "use the recovery key of that time, or choose a later time" if rejected else "choose a later time"
@@ -137,5 +139,6 @@ def _explain_missing_backup(survey: Survey, options: RestoreOptions, prefix: str
     return MissingBackupsError(
         problem,
         "specify the directory or URL that was given to keystead backup setup. "
-        f"If its backups were deleted and their host still runs, run there: {format_remote_command('backup', 'now')}",
+        f"If its backups were deleted and their host still runs, run there: {format_remote_command('backup', 'now')}"
+        f"{last_resort}",
     )

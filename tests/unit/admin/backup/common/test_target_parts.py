@@ -24,7 +24,7 @@ def host(site):
 
 
 def follow_advice(site):
-    (command,) = re.findall(r"run: \S*keystead (.*?)(?:\. To choose.*)?$", site.messages, re.MULTILINE)
+    (command,) = re.findall(r"run: \S*keystead (.*?)(?:\. (?:To|Or) choose.*)?$", site.messages, re.MULTILINE)
     words = shlex.split(command.replace("--recovery-key FILE", "--recovery-key recovery.key"))
     return site.run_command(*(word for word in words if word != "--json"))
 
@@ -65,6 +65,23 @@ def test_a_single_file_leads_to_its_target(site, host, pattern, status):
     assert follow_advice(site)["opened_keys"] == 2
 
 
+def test_a_notice_and_the_parent_of_a_target_lead_to_that_target(site, host):
+    notice = host.stream / f"settings-{1:016}-{0:016}"
+    notice.write_bytes(b"sealed")
+    for source in (notice, site.folder):
+        site.restore("--from", source, status=ExitStatus.USAGE)
+        assert follow_advice(site)["opened_keys"] == 2
+
+
+def test_a_file_of_an_additional_region_leads_to_all_regions(site, host):
+    second = site.create_host("original/regions/us-west-2", "us-west-2").set_up()
+    host.back_up()
+    file = second.back_up()
+    for options, status in (((), ExitStatus.USAGE), (("--backup", file.name), ExitStatus.DONE)):
+        site.restore("--from", file, *options, status=status)
+        assert [region["region"] for region in follow_advice(site)["regions"]] == ["us-west-2"]
+
+
 def test_a_part_of_a_target_in_place_of_an_unencrypted_file_leads_to_the_right_option(site, host):
     for part, status in ((host.stream, ExitStatus.USAGE), (max(host.stream.glob("*.age")), ExitStatus.REFUSED)):
         site.run_command("restore", part, "--dry-run", status=status)
@@ -90,6 +107,31 @@ def test_an_unencrypted_file_that_is_later_than_the_encrypted_ones_is_named(site
     later = write_unencrypted_file(host.data, site.target / "later.backup", root_slots=True)
     site.restore()
     assert follow_advice(site)["id"] == later.id
+
+
+def test_a_wrong_recovery_key_is_named_before_an_unencrypted_file(site):
+    host = site.create_host()
+    earlier = write_unencrypted_file(host.data, site.target / "earlier.backup", root_slots=True)
+    host.create_key()
+    host.run_job()
+    site.create_writer_keys("other.key")
+    site.restore(recovery_key="other.key", status=ExitStatus.REFUSED)
+    assert "use another recovery key" in site.messages
+    assert follow_advice(site)["id"] == earlier.id
+    assert follow_advice(site)["opened_keys"] == 2
+
+
+def test_an_unencrypted_file_and_its_changes_lead_to_each_other(site, host):
+    write_unencrypted_file(host.data, site.target / "file.backup", root_slots=True)
+    host.create_key()
+    host.ship()
+    for file in host.stream.glob("*.age"):
+        file.unlink()
+    site.run_command("restore", site.target / "file.backup", "--dry-run")
+    assert follow_advice(site)["changes"]["key_changes"] == 1
+    (site.target / "file.backup").unlink()
+    site.restore(status=ExitStatus.NOT_FOUND)
+    assert f"restore FILE --changes-from {site.target}" in site.messages
 
 
 def test_the_changes_after_an_unencrypted_file_come_from_a_streams_directory_too(site, host):
