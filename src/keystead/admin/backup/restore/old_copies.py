@@ -235,7 +235,7 @@ class CopyComparison:
             backups = [backup for backup in stream.backups if backup.path in copies]
             if backups and stream.newest.domain != self._domain:
                 self._problems |= {copies[backup.path]: "it is of another installation" for backup in backups}
-            elif stream.id == self._current.stream.id:
+            elif stream.id in {self._current.stream.id, *self._current.peer_ids}:
                 self._problems |= {copies[backup.path]: "the drill has restored from it" for backup in backups}
             elif backups:
                 self._read_stream(replace(stream, backups=backups), copies, unpacker)

@@ -103,4 +103,5 @@ def _continue_with(candidate: Candidate, peer: Stream, last: StoredSegment) -> C
     return candidate._replace(
         summary=replace(summary, manifest=manifest, state=state, changes=changes),
         inventories=contents.read_database(candidate.scratch.database, changes.keys_until),
+        peer_ids=[*candidate.peer_ids, peer.id],
     )

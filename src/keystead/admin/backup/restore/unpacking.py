@@ -51,6 +51,8 @@ class Candidate(NamedTuple):
     """The first is that of its rows."""
     outcome: Outcome = Outcome(ProofResult(Proof.CHECKED), (), ())
     """Only the chosen history gets one."""
+    peer_ids: Sequence[str] = ()
+    """The streams of other hosts that it has taken changes from."""
 
     @property
     def stop_reason(self) -> str | None:

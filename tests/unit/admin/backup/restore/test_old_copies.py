@@ -157,6 +157,19 @@ def test_the_files_that_the_drill_has_restored_from_stay(site, monkeypatch):
     assert delete(restored, "--yes", status=ExitStatus.WAITING)["deleted"] == []
 
 
+def test_the_backups_of_another_host_stay_if_the_drill_has_caught_up_with_them(site, host, monkeypatch):
+    other = host.admit("other")
+    until = format_time(host.clock.now() + 5_000)
+    host.clock.offset = other.clock.offset = 10_000
+    other.create_key()
+    other.ship()
+    host.revoke_access_key()
+    host.idle()
+    monkeypatch.setattr(backup_host.BackupHost, "start_backups", lambda host: host)  # its services are not running yet
+    restored = restore(site, "--until", until)
+    assert delete(restored, "--yes", status=ExitStatus.WAITING)["deleted"] == []
+
+
 @pytest.mark.parametrize("changes", ["restored", "left out", "damaged", "elsewhere"])
 def test_an_unencrypted_file_stays_unless_the_changes_that_it_opens_were_restored(site, changes):
     original = site.create_host()
