@@ -6,12 +6,15 @@ import os
 import shutil
 import sqlite3
 import tempfile
+from base64 import b64decode, b64encode
 from contextlib import closing
 from functools import partial
 from pathlib import Path
 
 import msgspec
 import pytest
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import padding
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import writer
@@ -191,6 +194,14 @@ class BackupHost:
 
     def create_key(self, **members):
         return self.call("CreateKey", **members)["KeyMetadata"]["KeyId"]
+
+    def import_material(self, key, material):
+        options = {"WrappingAlgorithm": "RSAES_OAEP_SHA_256", "WrappingKeySpec": "RSA_2048"}
+        parameters = self.call("GetParametersForImport", key, **options)
+        public_key = serialization.load_der_public_key(b64decode(parameters["PublicKey"]))
+        wrapped = public_key.encrypt(material, padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None))
+        members = {"ImportToken": parameters["ImportToken"], "EncryptedKeyMaterial": b64encode(wrapped).decode()}
+        self.call("ImportKeyMaterial", key, ExpirationModel="KEY_MATERIAL_DOES_NOT_EXPIRE", **members)
 
     def open_users(self):
         users = CredentialStore(HostDisk(self.data / "authentication"), SystemRandomness())

@@ -247,18 +247,20 @@ class RestoredKeys:
         read: Callable[[], MaterialIds],
         *,
         is_own_past: bool = False,
+        includes_branches: bool = False,
     ) -> None:
         """Compare by material ID those tokens of a backup, stream or host that the journal does not account for.
 
         A rewrap changes a token just as a rotation in another history does, and ``follows`` may only be guessing.
         ``own`` is of the result. ``read`` opens the keys at the end of ``history``, and is called only if necessary.
         ``is_own_past`` says that no revert or clone is known in between, so that keys that stay closed raise no doubt.
+        ``includes_branches`` also compares the new tokens of a history that the journal shows to have branched off.
+        Without it, an import of other first material there counts only as a change of the key.
         """
         doubts = [
             (inventory.checkpoint, token)
             for inventory in history
-            if inventory.tokens and not self._is_accounted_for(inventory)
-            for token in inventory.tokens
+            for token in self._select_doubtful_tokens(inventory, includes_branches=includes_branches)
             if token[:2] in own and self.is_alive(token.key_id) and self._is_same_material.get(token) is None
         ]
         if not doubts:
@@ -272,6 +274,11 @@ class RestoredKeys:
                 self._is_same_material[token] = ids[material] == own[material]
             else:
                 self._is_same_material[token] = True if is_own_past else None
+
+    def _select_doubtful_tokens(self, inventory: Inventory, *, includes_branches: bool) -> Sequence[Token]:
+        if inventory.tokens and not self._is_accounted_for(inventory):
+            return inventory.tokens
+        return [token for token in inventory.tokens if token not in self._past_tokens] if includes_branches else ()
 
     def _is_accounted_for(self, inventory: Inventory) -> bool:
         """Whether the journal shows, without a guess, all that this inventory has and the result lacks."""

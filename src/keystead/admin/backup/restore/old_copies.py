@@ -325,7 +325,7 @@ class CopyComparison:
         known = [*known, *authentic, *([] if copy.is_encrypted else own)]
         keys = RestoredKeys(self._current.inventories[0], known, proof.destroyed)
         for content in opened.contents:
-            keys.identify_tokens(content.history, proof.material_ids, content.read_material_ids)
+            keys.identify_tokens(content.history, proof.material_ids, content.read_material_ids, includes_branches=True)
         return list(_select_lost_keys(keys, own, proof))
 
 

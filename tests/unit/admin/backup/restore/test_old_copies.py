@@ -115,6 +115,21 @@ def test_what_a_restore_has_left_out_stays_if_it_is_key_material(site, host, lef
     assert bool(list_files(host.stream)) is (left_out != "change")
 
 
+@pytest.mark.parametrize("is_same", [True, False])
+def test_an_import_that_a_restore_has_left_out_stays_unless_the_same_material_is_imported_again(site, host, is_same):
+    key_id = host.create_key(Origin="EXTERNAL")
+    host.ship()
+    until = format_time(host.clock.now() + 5_000)
+    host.clock.offset += 10_000
+    host.import_material(key_id, bytes(32))
+    host.ship()
+    restored = restore(site, "--until", until)
+    restored.import_material(key_id, bytes(32) if is_same else b"x" * 32)
+    restored.ship()
+    delete(restored, "--yes", status=ExitStatus.DONE if is_same else ExitStatus.WAITING)
+    assert bool(list_files(host.stream)) is not is_same
+
+
 def test_unencrypted_files_beside_extra_copies_are_named_and_go_unless_they_have_a_key_of_their_own(site, host):
     nightly = site.folder / "nightly"
     nightly.mkdir()

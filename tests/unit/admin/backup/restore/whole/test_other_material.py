@@ -2,12 +2,9 @@
 
 import json
 import shutil
-from base64 import b64decode, b64encode
 from pathlib import Path
 
 import pytest
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import padding
 from msgspec.structs import replace
 
 from keystead.admin.backup.common.predecessors import read_predecessors, record_predecessors
@@ -63,15 +60,6 @@ def rewrap(host):
 def end_version(host, number):
     materials = host.call("Keystead.ListKeyMaterials", host.first_key)["Materials"]
     host.call("Keystead.EndKeyMaterial", host.first_key, KeyMaterialId=materials[number - 1]["KeyMaterialId"])
-
-
-def import_material(host, key, material):
-    options = {"WrappingAlgorithm": "RSAES_OAEP_SHA_256", "WrappingKeySpec": "RSA_2048"}
-    parameters = host.call("GetParametersForImport", key, **options)
-    public_key = serialization.load_der_public_key(b64decode(parameters["PublicKey"]))
-    wrapped = public_key.encrypt(material, padding.OAEP(padding.MGF1(hashes.SHA256()), hashes.SHA256(), None))
-    members = {"ImportToken": parameters["ImportToken"], "EncryptedKeyMaterial": b64encode(wrapped).decode()}
-    host.call("ImportKeyMaterial", key, ExpirationModel="KEY_MATERIAL_DOES_NOT_EXPIRE", **members)
 
 
 def expire_segments(host):
@@ -136,8 +124,8 @@ def test_imported_material_is_compared_from_its_first_version(site, host):
     same, different = (host.create_key(Origin="EXTERNAL") for _ in range(2))
     clone = host.copy("clone")
     for number, one in enumerate((clone, host)):
-        import_material(one, same, bytes(32))
-        import_material(one, different, bytes([number]) * 32)
+        one.import_material(same, bytes(32))
+        one.import_material(different, bytes([number]) * 32)
     expire_segments(host)
     assert list_lacking(site.restore("--against", clone.data, status=REFUSED)) == [f"version 1 of key {different}"]
 
