@@ -311,7 +311,7 @@ def test_the_one_who_decrypted_is_found_among_busier_callers(run, name, iam, kms
             blob = client.request("Encrypt", KeyId=f"alias/{name}", Plaintext=b"a")["CiphertextBlob"]
     kms.request("Decrypt", CiphertextBlob=blob)
     report = run(f"key who {name} --operation decrypt --since 400d --json")
-    assert report["callers"] == [{"name": "root", "succeeded": 1, "failed": 0}]
+    assert report["callers"] == [{"name": "root", "kind": "root", "succeeded": 1, "failed": 0}]
     assert report["other_uses"] == {"Encrypt": 2 * encrypters}
     assert "nobody" in run(f"key who {name} --operation Sign")
     assert "nobody" in run(f"key who {name} --since 2020-01-01 --until 1d")
@@ -354,6 +354,8 @@ def test_files_under_an_old_version_are_found_in_directories(run, name, become):
     run(f"encrypt --key {name} files/plain -o files/deep/old")
     run(f"key rotate {name}")
     run(f"encrypt --key {name} files/plain -o files/new")
+    assert "files/pipe is a pipe" in run("inspect files", ExitStatus.WAITING)
+    Path("files/pipe").unlink()
     assert len(run("inspect files --json")) == 2
     report = run("inspect files --outdated --json")
     assert (report["outdated"], report["skipped"]) == (["files/deep/old"], ["files/plain"])
