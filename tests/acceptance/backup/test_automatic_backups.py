@@ -215,7 +215,7 @@ def test_segments_whose_full_backups_are_gone_are_a_gap(lost: LostHost, tmp_path
 
 
 def test_a_target_that_is_given_as_a_file_leads_to_the_right_option(original: LostHost, tmp_path: Path) -> None:
-    assert "use --from" in fail(ExitStatus.USAGE, "restore", original.target, "--data", tmp_path / "new")
+    assert f"--from {original.target}" in fail(ExitStatus.USAGE, "restore", original.target, "--data", tmp_path / "new")
 
 
 @pytest.mark.soak

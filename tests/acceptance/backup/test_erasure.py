@@ -500,7 +500,7 @@ def test_erasures_of_a_second_region_need_no_data_option(tmp_path):
         assert host.run("shred finish --yes").count("SHRED_COMPLETE") == 2
         assert "unrecoverable" not in host.messages
         host.follow_advice()
-        assert "is complete; the file cannot show a restore" in host.messages
+        assert "is complete\n  send it as an attachment" in host.messages
         assert not host.operator.state.dropped
         assert "The erasure is complete" in host.run(f"shred verify receipts/eu-west-1/{replicable}.receipt")
         require_new_receipt_for_second_replica(host, replicable, tmp_path / europe)

@@ -206,10 +206,10 @@ def test_destroying_a_key_lists_all_names_also_one_added_since_the_page_was_open
     kms.create_alias(AliasName=f"alias/tenant/{key}", TargetKeyId=key)
     open_view(page, f"#/keys/{key}")
     expect(page.get_by_role("button", name="Shred")).to_be_visible()
-    kms.create_alias(AliasName=f"alias/payroll/{key}", TargetKeyId=key)
+    kms.create_alias(AliasName=f"alias/salaries/{key}", TargetKeyId=key)
     for label in ("Schedule deletion", "Shred", "Suspend"):
         page.get_by_role("button", name=label).click()
-        expect(page.get_by_role("dialog")).to_contain_text(f"payroll/{key}, tenant/{key}")
+        expect(page.get_by_role("dialog")).to_contain_text(f"salaries/{key}, tenant/{key}")
         page.keyboard.press("Escape")
 
 
