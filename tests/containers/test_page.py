@@ -152,7 +152,7 @@ def check_out_last_release(engine: Engine) -> str:
 
 
 def test_the_last_release_is_upgraded_and_returns(engine: Engine) -> None:
-    enter_old_checkout = "cd old/deploy/container"
+    enter_old_checkout = CD_COMMAND.replace("checkout", "old")
     old_version = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
     old_page = check_out_last_release(engine)
     mount_disks(engine)
@@ -172,7 +172,7 @@ def test_the_last_release_is_upgraded_and_returns(engine: Engine) -> None:
     engine.type(CD_COMMAND, *leaving)
     assert f"keystead {old_version}" in engine.type(enter_old_checkout, returning, version, listing)
     assert decrypt(engine) == old
-    assert "proved" in engine.type(enter_old_checkout, "./keystead backup now")
+    assert "proved" in engine.type(enter_old_checkout, "keystead backup now")
 
     engine.type(CD_COMMAND, *upgrading, finishing)
     *stopping, building = read_commands("Restore the old version with Compose", "upgrade.md")
