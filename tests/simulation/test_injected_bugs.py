@@ -25,8 +25,8 @@ from tests.simulation.slow_repository import SlowRepository
 from tests.simulators.invariants import check_invariants
 from tests.simulators.loop import HorizonPassed
 
-SEEDS = (1, 15, 24, *range(2, 7))
-"""Histories to try until one of them shows the mistake. Only 15 and 24 show a stale cache."""
+SEEDS = (1, 11, 26, *range(2, 7))
+"""Histories to try until one of them shows the mistake. Only 11 and 26 show a stale cache."""
 
 Break = Callable[[pytest.MonkeyPatch], None]
 
