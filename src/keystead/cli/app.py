@@ -17,6 +17,7 @@ from keystead.cli.help_layout import (
 )
 from keystead.cli.ignored_options import parse_levels, refuse_ignored_options
 from keystead.cli.output_paths import refuse_misleading_outputs
+from keystead.cli.results import print_returned_results
 from keystead.cli.selection import check_installation, list_skipped_regions, read_selection, split_cluster_options
 from keystead.cli.top_level import COMMAND_GROUPS, app
 from keystead.errors import OperatorError, UsageError
@@ -75,6 +76,7 @@ def build_cli(first_argument: str | None = None) -> TyperGroup:
         arrange_help(subcommands, HELP_PANELS_BY_GROUP.get(group.app.info.name, {}))
         commands.add_command(subcommands)
     arrange_help(commands, HELP_PANELS)
+    print_returned_results(commands)
     show_flags_without_values(commands, commands.context_settings)
     for name in commands.commands.keys() & {"up", "init", "join"}:
         group_options(cast("TyperCommand", commands.commands[name]))

@@ -28,15 +28,15 @@ _CONNECTION_PARAMETERS: Final = tuple(
 )
 
 
-def add_connection_options(command: Callable[..., None]) -> Callable[..., None]:
+def add_connection_options[T](command: Callable[..., T]) -> Callable[..., T]:
     """Replace a command's keyword parameter ``connection`` with the options from which it is built.
 
     Typer has no groups of options. It reads them from the signature, so this returns a function with another one.
     """
 
     @wraps(command)
-    def run_command(*, profile: str | None, region: str | None, data: Path | None, **others: object) -> None:
-        command(connection=ConnectionOptions(profile, region, data), **others)
+    def run_command(*, profile: str | None, region: str | None, data: Path | None, **others: object) -> T:
+        return command(connection=ConnectionOptions(profile, region, data), **others)
 
     parameters: list[inspect.Parameter] = []
     for parameter in inspect.signature(command).parameters.values():

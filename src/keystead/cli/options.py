@@ -17,6 +17,8 @@ from keystead.host.terminal import print_message
 from keystead.primitives import presence
 
 DEFAULT_REQUEST_LIFETIME: Final = "7d"
+RARE_OPTIONS: Final = "Rare options"
+"""The heading under which the help of an everyday command lists what few users need."""
 _ACCESS_COMMANDS: Final = ("access", "kmip", "principal", "signer")
 
 

@@ -48,7 +48,8 @@ from keystead.cli.options import (
 from keystead.errors import UsageError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
-from keystead.host.terminal import print_json, print_lines
+from keystead.host.terminal import print_lines
+from keystead.output.result import Result
 
 app = typer.Typer(
     name="keystead",
@@ -75,17 +76,14 @@ def handle_global_options(
 ) -> None:
     """Handle the options that work without a command."""
     if version:
-        show_version()
+        print_lines(f"keystead {__version__}")
         raise typer.Exit
 
 
 @app.command("version")
-def show_version(*, as_json: JsonOption = False) -> None:
+def show_version() -> Result:
     """Print the version of this program."""
-    if as_json:
-        print_json({"version": __version__})
-    else:
-        print_lines(f"keystead {__version__}")
+    return Result(report={"version": __version__}, lines=[f"keystead {__version__}"])
 
 
 app.command()(files.encrypt)

@@ -3,6 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from keystead.core.printable import escape_unprintable
 from keystead.host import terminal
 from keystead.host.exit_status import ExitStatus
@@ -30,13 +32,19 @@ def print_result(result: Result, *, as_json: bool = False) -> ExitStatus:
     for headline in result.headlines:
         terminal.print_message(headline.text, *headline.details)
     if as_json:
-        terminal.print_json(result.report)
+        terminal.print_json(_build_json(result))
     else:
         for line in result.lines:
             _print_line(line)
     for remark in result.remarks:
         terminal.print_message(remark.text, *remark.details)
     return result.status
+
+
+def _build_json(result: Result) -> object:
+    if result.changed is None:
+        return result.report
+    return {**msgspec.to_builtins(result.report or {}), "changed": result.changed}
 
 
 def _print_line(line: str | Highlight | Table) -> None:

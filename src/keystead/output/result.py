@@ -34,6 +34,8 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
 
     report: object = None
     """What ``--json`` prints instead of ``lines``."""
+    changed: bool | None = None
+    """False if the goal held already; None for a command that only reads. It becomes a member of the JSON."""
     headlines: Sequence[Remark] = ()
     """For standard error, ahead of ``lines`` that are data for a pipe: the verdict, and then what is wrong."""
     lines: Sequence[str | Highlight | Table] = ()
