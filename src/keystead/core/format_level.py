@@ -144,5 +144,5 @@ class PermittedFormatLevel:
             raise NotReady("no coordinator has told this security module yet which data formats it may write")
         raise NeedsHigherLevel(
             "This request needs a data format that earlier versions of Keystead cannot read. "
-            "Finish the upgrade of the service first: keystead upgrade finish"
+            "Finish the upgrade of the service first: `keystead upgrade finish`"
         )

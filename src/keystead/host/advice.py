@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from keystead.errors import NotFoundError
+from keystead.host.commands.table import find_command
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.layout import KubernetesLayout, Layout, UpLayout
 
@@ -59,17 +60,7 @@ _WAYS_WITHOUT_HOST: Final = {
     "--domain-directory": "with a copy of the host's directory 'domain', add --domain-directory and --domain",
     "--trail": "with a copy of an audit trail, add --trail",
 }
-_QUOTED_COMMAND_PATTERN: Final = re.compile(
-    r"""
-    (?<!--[ ])  # after "kubectl exec --", the container selects the installation
-    (?<!there:[ ])  # for another host
-    (?<![\w/-])keystead[ ]
-    (status|signer|take-over|(?:audit|domain|kmip|principal(?:[ ]issuer)?+|repository|rotation|upgrade)[ ][a-z][a-z-]*+)
-    (?![ ]there|[ ]on[ ]the[ ]host)  # for another host
-    (?!(?:(?![ ]keystead[ ]|[;,][ ]).)*?[ ]--(?:data|domain-directory|help|profile|region)\b)  # already complete
-    """,
-    re.VERBOSE,
-)
+_MARKED_COMMAND_PATTERN: Final = re.compile(r"`keystead ([^`]+)`")
 
 
 class Selection(msgspec.Struct, frozen=True, kw_only=True):
@@ -226,11 +217,16 @@ def build_missing_installation_error(data: Path, *further_steps: str) -> NotFoun
 
 
 def complete_commands(text: str) -> str:
-    """Add the selected installation to the commands in a message of a service or the core, which cannot know it.
+    """Replace each command that a service or the core has marked with backticks by one for the selected installation.
 
-    Use this only for text that arrives whole, as from a socket or a state file. Other advice uses ``format_command``.
+    Those cannot know the installation. All other advice uses ``format_command``.
     """
-    return _QUOTED_COMMAND_PATTERN.sub(lambda match: format_command(*match[1].split()), text)
+
+    def complete(marked: re.Match[str]) -> str:
+        row = find_command(marked[1].split())
+        return marked[0] if row is None else format_command(*row.name.split()) + marked[1].removeprefix(row.name)
+
+    return _MARKED_COMMAND_PATTERN.sub(complete, text)
 
 
 def _choose_options(command: str, selection: Selection, data: Path | None, root: Path | None) -> Sequence[object]:

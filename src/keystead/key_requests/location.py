@@ -114,7 +114,7 @@ class KeyRecordLoader:
         """Raise ChangesStopped after a loss, when a key store can look empty only because its keys are missing."""
         authenticated = admitted.authenticated
         if await self._reader.has_lost_changes(authenticated.account, authenticated.region):
-            raise ChangesStopped("the database has lost committed changes: see keystead status")
+            raise ChangesStopped("the database has lost committed changes: see `keystead status`")
 
     def _start_read(
         self, admitted: AdmittedRequest, reference: KeyReference, *, durable: bool

@@ -73,7 +73,7 @@ def test_a_client_with_only_rsa_gets_a_second_certificate_and_all_others_keep_th
     pinned = add_client(kmip_service, "pinned", tmp_path / "pinned")
     assert read_server_key_type(pinned, "ECDHE-RSA-AES256-GCM-SHA384") is None
     log = kmip_service.data / "logs" / "kmip.log"
-    wait_until(lambda: "run keystead kmip add-rsa-certificate" in log.read_text())
+    wait_until(lambda: "keystead kmip add-rsa-certificate" in log.read_text())
     printed = [run_keystead_command("kmip", "add-rsa-certificate", "--data", str(kmip_service.data)) for _ in range(2)]
     assert printed[0].stdout == printed[1].stdout
     appliance = add_client(kmip_service, "appliance", tmp_path / "appliance", "--rsa")

@@ -215,9 +215,11 @@ class FullBackups:
     async def _take_backup(self, shipper: JournalShipper, policy: BackupPolicy) -> bool:
         """Take and store a backup; return False if a change of the domain has interrupted it."""
         if await summarize_losses(self._context.database) is not None:
-            raise ChangesMissing("committed changes are missing from the database: run keystead repository losses")
+            raise ChangesMissing("committed changes are missing from the database: run `keystead repository losses`")
         if shipper.was_rolled_back and policy.order.startswith(backup_catalog.INCIDENTAL_ORDER_PREFIX):
-            raise ChangesStopped("this host has gone back in time, and would hide the newer data: see keystead status")
+            raise ChangesStopped(
+                "this host has gone back in time, and would hide the newer data: see `keystead status`"
+            )
         catalog = self._get_catalog(shipper)
         self._remove_leftovers(shipper)
         store = self._open_store(shipper.settings)
@@ -279,7 +281,9 @@ class FullBackups:
             if not entry.is_damaged and report.comparison.files[entry.path] is not Verdict.AS_RECORDED:
                 self._context.report("full_backup_lost", file=entry.path)
         if report.comparison.has_diverged and not self._has_diverged:
-            self._context.report("full_backup_failed", reason="the target has a competing history: see keystead status")
+            self._context.report(
+                "full_backup_failed", reason="the target has a competing history: see `keystead status`"
+            )
         self._has_diverged = report.comparison.has_diverged
         _, self._reverted_at = await read_drill_log(self._context.database)
         await self._save(target_check.apply_verdicts(catalog, report.comparison.files, report.time))

@@ -163,7 +163,7 @@ class JournalShipper:
         """
         if self._copied_from is not None:
             # The original would mistake this copy's changes for changes that it has lost.
-            raise ForbiddenError(self._copied_from.describe_copy(), "see keystead status")
+            raise ForbiddenError(self._copied_from.describe_copy(), "see `keystead status`")
         was_synchronized, self._is_synchronized = self._is_synchronized, False
         self.continues_target = False
         if not was_synchronized or not await self._is_chain_intact():
@@ -294,7 +294,7 @@ class JournalShipper:
             await self._pass_on_newer_users(await run_in_thread(self._store.read_newest, numbers), numbers)
         if await self._context.is_member():
             await self._report_later_changes(notice.end)
-        raise ChangesStopped("this host has gone back in time, and its backups had moved on: see keystead status")
+        raise ChangesStopped("this host has gone back in time, and its backups had moved on: see `keystead status`")
 
     async def _report_later_changes(self, end: Checkpoint) -> None:
         database, now = self._context.database, self._context.clock.now()
@@ -432,7 +432,7 @@ class JournalShipper:
         if await lost_changes.summarize_losses(self._context.database) is not None:
             raise ChangesMissing(
                 "the backup is paused because committed changes are missing from the database: "
-                "run keystead repository losses"
+                "run `keystead repository losses`"
             )
         self._has_reported_loss = False
 

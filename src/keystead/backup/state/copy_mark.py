@@ -62,7 +62,7 @@ def require_original(directory: Path) -> None:
     if reason := _describe_copied_directory(directory):
         raise NotTakenOver(
             f"{reason}, and the original may still need its keys in the HSM. "
-            "If the original is permanently gone, run keystead take-over"
+            "If the original is permanently gone, run `keystead take-over`"
         )
 
 

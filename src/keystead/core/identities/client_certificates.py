@@ -50,7 +50,7 @@ def add_certificate(identities: Identities, name: str, certificate: ClientCertif
     valid = [known for known in user.certificates if now < known.expires]
     if len(valid) >= MAX_CERTIFICATES_PER_USER:
         raise ForbiddenError(
-            f"{user.arn} has {MAX_CERTIFICATES_PER_USER} certificates already", "revoke one with keystead kmip revoke"
+            f"{user.arn} has {MAX_CERTIFICATES_PER_USER} certificates already", "revoke one with `keystead kmip revoke`"
         )
     return _replace_certificates(identities, user, (*valid, certificate))
 
@@ -61,7 +61,7 @@ def remove_certificates(identities: Identities, name: str, fingerprint: bytes | 
     remaining = tuple([known for known in user.certificates if fingerprint not in (None, known.fingerprint)])
     if remaining == user.certificates:
         which = "certificates" if fingerprint is None else f"certificate with the fingerprint {fingerprint.hex()}"
-        raise NotFoundError(f"{user.arn} has no {which}", "see keystead kmip list-clients")
+        raise NotFoundError(f"{user.arn} has no {which}", "see `keystead kmip list-clients`")
     return _replace_certificates(identities, user, remaining)
 
 

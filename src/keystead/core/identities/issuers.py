@@ -226,7 +226,9 @@ def put_issuer(issuers: Issuers, issuer: Issuer) -> Issuers:
     check_issuer(issuer)
     others = [known for known in issuers if known.name != issuer.name]
     if len(others) >= MAX_ISSUERS:
-        raise ForbiddenError(f"there are {MAX_ISSUERS} issuers already", "remove one: keystead principal issuer remove")
+        raise ForbiddenError(
+            f"there are {MAX_ISSUERS} issuers already", "remove one: `keystead principal issuer remove`"
+        )
     for known in others:
         if known.url == issuer.url and _have_public_key_in_common(known, issuer):
             raise ForbiddenError(
@@ -257,7 +259,7 @@ def apply_fetched_keys(issuers: Issuers, url: str, keys: tuple[IssuerKey, ...]) 
 def remove_issuer(issuers: Issuers, name: str) -> Issuers:
     """Remove an issuer, which invalidates the sessions obtained with its tokens; raises NotFoundError."""
     if all(issuer.name != name for issuer in issuers):
-        raise NotFoundError(f"there is no issuer {name}", "see keystead principal issuer list")
+        raise NotFoundError(f"there is no issuer {name}", "see `keystead principal issuer list`")
     return _sort_by_name(issuer for issuer in issuers if issuer.name != name)
 
 

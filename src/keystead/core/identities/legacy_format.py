@@ -23,7 +23,7 @@ def encode_legacy_store(stored: IdentityStore) -> bytes:
     if stored.policies or stored.ended or stored.issuers or not all(map(_is_legacy_compatible, stored.identities)):
         raise NeedsHigherLevel(
             "The identity store still has the format of Keystead 0.2, which cannot hold the requested change. "
-            "Run keystead principal replace-keys first."
+            "Run `keystead principal replace-keys` first."
         )
     return msgspec.msgpack.encode([_get_legacy_fields(identity) for identity in stored.identities])
 

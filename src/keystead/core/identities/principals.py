@@ -166,7 +166,7 @@ def find_identity(identities: Identities, name: str) -> Identity:
         if identity.arn == arn:
             return identity
     raise NotFoundError(
-        f"{arn} is not registered", "see keystead principal list, or register it with keystead principal put"
+        f"{arn} is not registered", "see `keystead principal list`, or register it with `keystead principal put`"
     )
 
 
@@ -201,7 +201,7 @@ def add_access_key(
     require_room_for_access_key(identity)
     if any(known.id == key.id for other in identities for known in other.keys):
         raise ForbiddenError(
-            f"access key {key.id} already exists", "run keystead signer to generate a new asymmetric access key"
+            f"access key {key.id} already exists", "run `keystead signer` to generate a new asymmetric access key"
         )
     added = LongTermKey(key.id, key.secret, created, public=public)
     return _replace_identity_with_same_arn(identities, replace(identity, keys=(*identity.keys, added)))
@@ -212,11 +212,11 @@ def require_room_for_access_key(identity: Identity) -> None:
     if identity.kind == "role":
         raise ForbiddenError(
             f"{identity.arn} is a role, which cannot have access keys",
-            "create a session for the role: keystead principal session",
+            "create a session for the role: `keystead principal session`",
         )
     if len(identity.keys) >= MAX_ACCESS_KEYS:
         raise ForbiddenError(
-            f"{identity.arn} has {MAX_ACCESS_KEYS} access keys already", "revoke one with keystead principal revoke"
+            f"{identity.arn} has {MAX_ACCESS_KEYS} access keys already", "revoke one with `keystead principal revoke`"
         )
 
 
@@ -226,7 +226,7 @@ def remove_access_key(identities: Identities, key_id: str) -> Identities:
         remaining = tuple(key for key in identity.keys if key.id != key_id)
         if len(remaining) < len(identity.keys):
             return _replace_identity_with_same_arn(identities, replace(identity, keys=remaining))
-    raise NotFoundError(f"there is no access key {key_id}", "see keystead principal list")
+    raise NotFoundError(f"there is no access key {key_id}", "see `keystead principal list`")
 
 
 def remove_identity(identities: Identities, name: str) -> Identities:
@@ -235,14 +235,14 @@ def remove_identity(identities: Identities, name: str) -> Identities:
     if removed is identities[0]:
         raise ForbiddenError(
             "the root user of the first account, which Keystead created during setup, cannot be removed",
-            "revoke its access keys with keystead principal revoke",
+            "revoke its access keys with `keystead principal revoke`",
         )
     remaining = tuple(identity for identity in identities if identity is not removed)
     others = [identity.arn for identity in remaining if identity.account == removed.account]
     if removed.kind == "root" and others:
         raise ForbiddenError(
             f"nothing was removed, because its account's users and roles ({len(others)}) would keep their access",
-            f"remove each of them first, beginning with: keystead principal remove {others[0]}",
+            f"remove each of them first, beginning with: `keystead principal remove {others[0]}`",
         )
     return remaining
 

@@ -26,6 +26,6 @@ def parse_signer_public_key(text: str) -> tuple[str, bytes]:
     if not public or _ACCESS_KEY_ID_PATTERN.fullmatch(access_key_id) is None:
         raise UsageError(
             "the value is not an access key id and a public key",
-            "copy the --public value from the output of keystead signer",
+            "copy the --public value from the output of `keystead signer`",
         )
     return access_key_id, public

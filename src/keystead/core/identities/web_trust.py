@@ -69,7 +69,7 @@ def find_provider_problems(document: PolicyDocument, account: str, issuers: Issu
             provider_name = provider.partition(PROVIDER_ARN_MARKER)[2] or provider
             issuer = _find_issuer(issuers, provider_name)
             if issuer is None:
-                yield f"{name} names the provider {provider_name}, which keystead principal issuer list does not have"
+                yield f"{name} names the provider {provider_name}, which `keystead principal issuer list` does not have"
             elif provider not in arns and statement.effect is Effect.ALLOW:
                 yield f"{name} matches no token: write {issuer.format_arn(account)} instead of {provider}"
             elif problem := _explain_overbroad_statement(statement, issuers):
@@ -249,6 +249,6 @@ def _build_membership_claim_hint(issuer: Issuer) -> str:
         return f"Alternatively, require an exact value of {keys} with StringEquals"
     example = (*get_tenant_claims(issuer.url), "groups")[0]
     return (
-        f"To rely on a claim such as {example} instead, an operator must declare it with keystead principal issuer "
-        "put --membership-claim"
+        f"To rely on a claim such as {example} instead, an operator must declare it with "
+        "`keystead principal issuer put --membership-claim`"
     )

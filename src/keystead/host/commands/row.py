@@ -54,6 +54,8 @@ class Regions(Enum):
     """It uses what all regions share, which is in the directory of the first."""
     ALL = auto()
     """Each region in turn. If one is missing, the result is incomplete."""
+    ON_REQUEST = auto()
+    """As ``ONE``, but as ``ALL`` with an option that traces a theft: ``--access-key`` or ``--exposed-at``."""
 
 
 class Kubernetes(Enum):
@@ -96,6 +98,11 @@ class Command(NamedTuple):
     accepts: Accepts
     is_everyday: bool
     """Whether ``keystead --help`` lists it. Its own help then has an example."""
+    imports_lazily: bool
+    """Whether it loads modules only when it uses them, which makes a short command faster from Python 3.15 on.
+
+    A service, and a command that changes its user or upgrades the program, may be unable to read them by then.
+    """
 
     @property
     def changes_installation(self) -> bool:

@@ -125,4 +125,6 @@ def require_journal_rows_inserted(row_counts: list[int]) -> None:
     That happens while writes are blocked because the database has lost data.
     """
     if not all(row_counts):
-        raise ChangesStopped("writes are blocked because the database has lost committed changes: see keystead status")
+        raise ChangesStopped(
+            "writes are blocked because the database has lost committed changes: see `keystead status`"
+        )

@@ -320,7 +320,7 @@ def _build_key_record(rows: Rows, owner: KeyOwner | None) -> KeyRecord | None:
         else:
             tokens[_require_int(version)] = _require_bytes(content)
     if ROW_KIND_FOR_ROLLED_BACK_KEY in attachments:
-        raise KeyRolledBack("the database has lost changes to this key: see keystead status")
+        raise KeyRolledBack("the database has lost changes to this key: see `keystead status`")
     return KeyRecord(head, tokens, attachments)
 
 

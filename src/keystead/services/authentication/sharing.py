@@ -99,7 +99,7 @@ class IdentityStoreSynchronizer:
                 self._polls_without_key += 1
                 self.lacks_key = self._polls_without_key > _POLLS_BEFORE_REPORTING_MISSING_KEY
                 if self.lacks_key:
-                    self._report(f"{error}: no other host supplies that key. See keystead principal reinstate")
+                    self._report(f"{error}: no other host supplies that key. See `keystead principal reinstate`")
 
     async def synchronize_with_peers(self, clients: Sequence[IdentityStoreClient]) -> None:
         """Apply the changes of other hosts that this host lacks."""

@@ -27,7 +27,7 @@ def load_rsa_certificate(context: ssl.SSLContext, path: Path) -> None:
         return
     except OSError as error:
         raise OperatorError(
-            f"cannot use {path}: {error}", "restore the file, or remove it and run keystead kmip add-rsa-certificate"
+            f"cannot use {path}: {error}", "restore the file, or remove it and run `keystead kmip add-rsa-certificate`"
         ) from None
     # Clients have pinned the first certificate, so every client that can use it must keep getting it.
     ciphers = sorted(context.get_ciphers(), key=lambda cipher: cipher["auth"] != "auth-ecdsa")

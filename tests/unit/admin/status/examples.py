@@ -223,8 +223,8 @@ def disturb_domain() -> Iterator[Finding]:
     yield from judge(domain_state=replace(state, members=(member,)))
     recovered = (replace(state.members[0], name="module-3"), replace(state.members[0], name="recovery"))
     yield from judge(domain_state=replace(state, members=recovered), recovery_members=["recovery"])
-    obstacle = f"a standby lacks changes{CURE_SEPARATOR}see keystead rotation status"
-    for trouble in ("", "see keystead repository losses"):
+    obstacle = f"a standby lacks changes{CURE_SEPARATOR}see `keystead rotation status`"
+    for trouble in ("", "see `keystead repository losses`"):
         rotation = SimpleNamespace(paused=not trouble, trouble=trouble, stage="retired", obstacles=[obstacle])
         yield from judge_services(rotation=rotation)
     yield from judge_services(format_levels=FormatLevelStatus(1, 2, (), ()))

@@ -157,7 +157,7 @@ def _apply_rotation_command(rotation: Rotation, order: coordination.RotationComm
     if (order.rotation, order.orders) != (rotation.number, rotation.orders):
         raise RotationDenied(
             "the domain key rotation has changed since you issued this command: "
-            "check keystead rotation status, and run the command again"
+            "check `keystead rotation status`, and run the command again"
         )
     return replace(_ROTATION_COMMAND_HANDLERS[order.action](rotation, order), orders=rotation.orders + 1)
 

@@ -163,7 +163,7 @@ class Rotator:
                 raise RotationDenied(f"rotation {number} is not the next one: read the status again")
             state, _ = self._coordinator.ledger.installed
             if not state.domain_keys:
-                raise RotationDenied("the domain has no domain key yet: run keystead domain request add-domain-key")
+                raise RotationDenied("the domain has no domain key yet: run `keystead domain request add-domain-key`")
             if last is not None and last.is_unfinished:
                 if last.stage is not RotationStage.RETIRED:
                     raise RotationDenied(f"rotation {last.number} has not ended: wait for it, or abort it")
@@ -409,13 +409,13 @@ class Rotator:
             self._reason = f"modules refuse {refused} records: " + (
                 f"reinstate the domain key that they need: {' '.join(sorted(key.hex() for key in retired))}"
                 if retired
-                else f"restore them from a backup, or run keystead domain request discard-damaged {keys}"
+                else f"restore them from a backup, or run `keystead domain request discard-damaged {keys}`"
             )
         elif rolled_back := self._rewrapper.rolled_back_keys:
             self._reason = (
                 f"keys whose rows were rolled back are not rewrapped, such as {' '.join(rolled_back)}: "
-                "put their newest rows back (see keystead repository losses), "
-                "or give up their later changes, even a shredding, with keystead repository accept-loss"
+                "put their newest rows back (see `keystead repository losses`), "
+                "or give up their later changes, even a shredding, with `keystead repository accept-loss`"
             )
         return may_continue()
 
@@ -433,7 +433,7 @@ class Rotator:
         except QuorumNotMet:
             self._reason = (
                 f"{description} requires a quorum's signatures: "
-                f"keystead domain request {_format_request_arguments(change)}"
+                f"`keystead domain request {_format_request_arguments(change)}`"
             )
         return False
 

@@ -360,7 +360,7 @@ def test_a_rotation_reports_missing_signatures_once() -> None:
         rotation.wait_for_session_expiry()
         await asyncio.sleep(5)
         assert [fields["why"] for event, fields in world.events if event == "rotation_waits"] == [
-            "the addition of a domain key requires a quorum's signatures: keystead domain request add-domain-key",
+            "the addition of a domain key requires a quorum's signatures: `keystead domain request add-domain-key`",
             (
                 "the retirement of the old domain key requires a quorum's signatures: "
                 f"keystead domain request retire-domain-key {old.hex()}"
