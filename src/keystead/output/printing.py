@@ -9,7 +9,7 @@ from keystead.core.printable import escape_unprintable
 from keystead.host import terminal
 from keystead.host.exit_status import ExitStatus
 from keystead.output.formatting import create_table, format_multiline_cell, style_text
-from keystead.output.result import Highlight, Result, Table
+from keystead.output.result import Fields, Highlight, Result, Table
 
 if TYPE_CHECKING:
     from keystead.output.rich_console import PlainConsole
@@ -47,9 +47,11 @@ def _build_json(result: Result) -> object:
     return {**msgspec.to_builtins(result.report or {}), "changed": result.changed}
 
 
-def _print_line(line: str | Highlight | Table) -> None:
+def _print_line(line: str | Highlight | Table | Fields) -> None:
     if isinstance(line, Table):
         print_table(line)
+    elif isinstance(line, Fields):
+        print_fields(line.values)
     elif isinstance(line, str):
         terminal.print_lines(line)
     elif terminal.is_output_a_terminal():

@@ -1,6 +1,6 @@
 """The result of a command, and its dialog with the user. ``output.printing`` puts both on the terminal."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -29,6 +29,12 @@ class Table(msgspec.Struct, frozen=True):
     """A list is a cell with several lines."""
 
 
+class Fields(msgspec.Struct, frozen=True):
+    """Names beside the lines of their values, for standard output. Those without a value are left out."""
+
+    values: Mapping[str, Sequence[str]]
+
+
 class Result(msgspec.Struct, frozen=True, kw_only=True):
     """The outcome of a command. A pure function derives all parts from one report, so they cannot disagree."""
 
@@ -38,7 +44,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     """False if the goal held already; None for a command that only reads. It becomes a member of the JSON."""
     headlines: Sequence[Remark] = ()
     """For standard error, ahead of ``lines`` that are data for a pipe: the verdict, and then what is wrong."""
-    lines: Sequence[str | Highlight | Table] = ()
+    lines: Sequence[str | Highlight | Table | Fields] = ()
     """For standard output, beginning with the verdict unless ``headlines`` has it."""
     remarks: Sequence[Remark] = ()
     status: ExitStatus = ExitStatus.DONE
