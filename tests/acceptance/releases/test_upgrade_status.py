@@ -19,6 +19,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.released import ReleasedInstallation, run_successfully
 from tests.acceptance.service import get_keystead_command, only_sqlite, run_keystead_command, running_keystead
 from tests.release_files import RELEASES, unpack_program
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), only_sqlite("the releases' data is in SQLite")]
 
@@ -63,10 +64,12 @@ def test_the_advice_leads_from_an_older_version_to_a_finished_upgrade(tmp_path: 
             "migration-needed",
             "backup-job-fails",
             "no-automatic-backups",
+            "history-not-bounded",
         ]
-        setting_up, _, starting = read_advice(show_status(data))
+        advice = read_advice(show_status(data))
+        setting_up, *_, starting = advice
         assert run_keystead_command("upgrade", "finish", "--yes", "--data", str(data)).returncode == ExitStatus.REFUSED
-    assert read_advice(show_status(data)) == [setting_up, setting_up, starting], "stopped services make no difference"
+    assert read_advice(show_status(data)) == advice, "stopped services make no difference"
     assert "formats of 0.3.0" in show_status(data).stdout
 
     assert starting == ["keystead", "up", "--data", str(data)]
@@ -74,7 +77,7 @@ def test_the_advice_leads_from_an_older_version_to_a_finished_upgrade(tmp_path: 
         chosen = {"TARGET": other_disk, "recovery.key": tmp_path / "recovery.key"}
         run_successfully(*(chosen.get(word, word) for word in setting_up[1:]))
         wait_until(lambda: "not in this version" not in show_status(data).stdout)
-        (finishing,) = read_advice(show_status(data))
+        *_, finishing = read_advice(show_status(data))
         run_successfully(*finishing[1:], "--yes")
         assert show_status(data).returncode == ExitStatus.DONE
 
@@ -93,8 +96,9 @@ def test_an_older_release_is_told_what_a_restart_would_end(tmp_path: Path) -> No
             "migration-needed",
             "no-automatic-backups",
             "email-unverified",
+            "issuer-keys-not-fetched",
         ]
-        showing, _, accepting, _ = read_advice(show_status(data))
+        showing, _, accepting, *_ = read_advice(show_status(data))
         assert "module-3  active  root secret in memory" in run_successfully(*showing[1:])
     with running_keystead(data):
         run_successfully(*accepting[1:], *issuer)
@@ -134,8 +138,25 @@ def test_automatic_backups_of_the_last_release_raise_no_false_alarm(tmp_path: Pa
     with run_release(old, data):
         setup = ("backup", "setup", "--to", other_disk, "--recovery-key", tmp_path / "recovery.key")
         subprocess.run([*old, *setup, "--data", data], check=True)
-        assert list_codes(show_status(data, "--json")) == []
+        assert list_codes(show_status(data, "--json")) == ["backup-target-on-host", "no-drill"]
         assert "can be restored" in run_successfully("status", "--data", data)
+        subprocess.run([*old, "access", "grant", "shop", "--key=tenant/*", "--job=erase", "--data", data], check=True)
+        forecast = list_codes(show_status(data, "--json"))
+        assert "key-eraser-too-wide" in forecast, "only this version has that rule"
+    with running_keystead(data):
+
+        def list_failures() -> list[str]:
+            findings = json.loads(run_keystead_command("status", "--check", "--json", f"--data={data}").stdout)[
+                "findings"
+            ]
+            return [finding["code"] for finding in findings if finding["severity"] != "note"]
+
+        wait_until(lambda: list_failures() == forecast)
+    run_twice(run_keystead_command, "upgrade undo", "--data", data)
+    with running_keystead(data):
+        wait_until(lambda: "not in this version" not in show_status(data).stdout)
+        run_twice(run_keystead_command, "upgrade finish", "--yes", "--data", data)
+    assert run_keystead_command("upgrade", "undo", "--data", str(data)).returncode == ExitStatus.REFUSED
 
 
 def test_the_chart_may_roll_only_once_the_upgrade_to_the_last_release_is_finished(tmp_path: Path) -> None:

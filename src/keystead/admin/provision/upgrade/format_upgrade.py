@@ -1,9 +1,10 @@
 """``keystead upgrade``: shows the format level and what an upgrade ends, and raises it (``spec/format-level.md``)."""
 
 import asyncio
-from contextlib import suppress
+from collections.abc import Iterable, Iterator
+from contextlib import chdir, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from msgspec.structs import replace
 
@@ -13,7 +14,14 @@ from keystead.admin.cluster.kubectl import get_selected_cluster
 from keystead.admin.domain.documents import DomainDocumentLocation, enter_data_directory, read_domain
 from keystead.admin.provision.upgrade import erase_jobs, host_survey, new_defaults
 from keystead.admin.provision.upgrade.cluster_upgrade import examine_cluster
-from keystead.admin.provision.upgrade.forecast import FLOOR_VERSION, GUIDE, UpgradeFacts, forecast_backups, is_older
+from keystead.admin.provision.upgrade.forecast import (
+    FLOOR_VERSION,
+    GUIDE,
+    UpgradeFacts,
+    UpgradeFinding,
+    forecast_backups,
+    is_older,
+)
 from keystead.admin.provision.upgrade.report import ProcessReport, UpgradeReport, describe_upgrade
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL, VERSION_BY_LEVEL
@@ -24,10 +32,9 @@ from keystead.host.endpoint import is_development_data_directory
 from keystead.host.layout import LayoutName
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostDisk
-from keystead.host.terminal import ExitStatus, confirm, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, confirm, print_message
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
-from keystead.output.printing import print_result
 from keystead.output.result import Remark, Result
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.persistence.engines import engine
@@ -38,21 +45,35 @@ _MAX_WAIT_FOR_COORDINATOR_SECONDS: Final = 5.0
 """How long to wait for the coordinator to write the level to the domain directory, which it does once a second."""
 
 
-def show_upgrade(data: Path, *, as_json: bool) -> int:
-    """Print the progress of the upgrade, and what it would refuse or end; return WAITING until it is finished."""
+class CheckForecast(Protocol):
+    """The rules of ``status --check``, which are in a higher layer."""
+
+    def __call__(self, data: Path, *, can_roll: bool) -> Iterable[UpgradeFinding]:
+        """Return what will fail the check."""
+
+
+def show_upgrade(data: Path, forecast_check: CheckForecast) -> Result:
+    """Return the progress of the upgrade, and what it would refuse or end. It is WAITING until it is finished."""
     if cluster := get_selected_cluster():
-        return print_result(_build_result(*examine_cluster(cluster), {}, as_json=as_json), as_json=as_json)
-    directory = data.resolve()
+        return _build_result(*examine_cluster(cluster), {})
+    directory, origin = data.resolve(), Path.cwd()
     enter_data_directory(directory)
     levels = _query_levels_of_any_version()
     report = _build_report(levels)
     if report.finished:
-        return _print_finished(report, data, as_json=as_json)
+        return _build_finished_result(report, data)
     # Without an answer from the coordinator, the modules may run all the same.
     has_old_services = not report.processes or any(is_older(process.level) for process in report.processes)
     facts = host_survey.gather_facts(data, levels.level, levels.newest, has_old_services=has_old_services)
-    report = replace(report, findings=host_survey.list_findings(directory, facts))
-    return print_result(_build_result(report, facts, _list_regions(data), as_json=as_json), as_json=as_json)
+    findings = host_survey.list_findings(directory, facts)
+    named = {finding.code for finding in findings}
+    if "no-automatic-backups" in named:
+        named |= {"no-current-backup", "production-backup"}
+    with chdir(origin):  # the advice names the data as the operator did
+        findings += [
+            found for found in forecast_check(data, can_roll=not facts.needs_migration) if found.code not in named
+        ]
+    return _build_result(replace(report, findings=findings), facts, _list_regions(data))
 
 
 def _query_levels_of_any_version() -> FormatLevelStatus:
@@ -67,7 +88,7 @@ def _query_levels_of_any_version() -> FormatLevelStatus:
         raise
 
 
-def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
+def finish_upgrade(data: Path, *, yes: bool) -> Result:
     """Enable the new data formats, after the operator confirms that a rollback will then need a backup.
 
     Raises OperatorError.
@@ -79,7 +100,8 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
             f"the upgrade cannot be finished yet, because the data still has the formats of {report.oldest_version}",
             f"follow the steps of {format_command('upgrade', 'status', data=data)}",
         )
-    if not report.finished:
+    changed = not report.finished
+    if changed:
         _warn_of_backups(data, report)
         if not yes:
             _require_confirmation(report, data)
@@ -88,10 +110,11 @@ def finish_upgrade(data: Path, *, yes: bool, as_json: bool) -> int:
     _wait_until_format_level_is_written(report.level)
     new_defaults.replace_legacy_key(Path.cwd())
     erase_jobs.limit_erase_jobs(Path.cwd())
-    request_full_backup(Path())
-    _print_finished(report, data, as_json=as_json)
-    _advise_history_switches(data)
-    return ExitStatus.DONE
+    if changed:
+        request_full_backup(Path())
+    result = _build_finished_result(report, data)
+    lines = result.lines if changed else [f"the upgrade is finished already (format level {report.level})"]
+    return replace(result, changed=changed, lines=lines, remarks=[*result.remarks, *_advise_history_switches(data)])
 
 
 def _warn_of_backups(data: Path, report: UpgradeReport) -> None:
@@ -103,7 +126,7 @@ def _warn_of_backups(data: Path, report: UpgradeReport) -> None:
         print_message(f"warning: {finding.what}", finding.next_step)
 
 
-def _advise_history_switches(data: Path) -> None:
+def _advise_history_switches(data: Path) -> Iterator[Remark]:
     with suppress(errors.OperatorError):  # the upgrade is finished, and status reports damaged documents
         settings = read_domain(DomainDocumentLocation(data=Path())).state.parameters
         if settings.has_salted_branch_ids:
@@ -115,7 +138,7 @@ def _advise_history_switches(data: Path) -> None:
             problem = "until the domain's history is bounded, each rotation enlarges it permanently"
         command = format_command("domain", "request", "change-parameters", *options, data=data)
         condition = "once partner regions, and the computers on which you use a recovery member, are upgraded"
-        print_message(problem, f"{condition}, have a quorum approve: {command}")
+        yield Remark(problem, [f"{condition}, have a quorum approve: {command}"])
 
 
 def _wait_until_format_level_is_written(level: int) -> None:
@@ -139,7 +162,7 @@ def _prevent_rollback(level: int) -> None:
         directory.replace_installation_record(replace(installation, format_level=level))
 
 
-def undo_upgrade(data: Path, *, as_json: bool) -> int:
+def undo_upgrade(data: Path) -> Result:
     """Revert the database to the older version's schema; raises OperatorError.
 
     The new version's coordinator uses the tables and columns that this removes, so it must be stopped first. No other
@@ -152,22 +175,21 @@ def undo_upgrade(data: Path, *, as_json: bool) -> int:
             step = f"use helm rollback instead ({GUIDE}#go-back-on-kubernetes)"
         raise errors.ForbiddenError("cannot undo the upgrade while the coordinator of this version is running", step)
     try:
-        done = asyncio.run(engine.undo_upgrade(locate_repository(Path())))
+        changed = asyncio.run(engine.undo_upgrade(locate_repository(Path())))
+        is_undone = changed or host_survey.read_level() == MIN_WRITTEN_FORMAT_LEVEL
     except errors.RepositoryUnavailable as error:
         raise errors.OperatorError(f"the database was not changed: {error}", "repeat the command") from None
-    if not done:
+    if not is_undone:
         raise errors.ForbiddenError(
             "the database has no schema changes that can be undone",
             f"to go back after a finished upgrade, or to a version before {FLOOR_VERSION}, see {GUIDE}#go-back",
         )
-    if as_json:
-        print_json({"undone": True})
-    else:
-        print_lines(
-            f"the database has the schema of version {FLOOR_VERSION} again; next: start that version",
-            f"earlier versions do not start on this data; to go back to one, see {GUIDE}#go-back-after-a-migration",
-        )
-    return ExitStatus.DONE
+    when = "again" if changed else "already"
+    lines = [
+        f"the database has the schema of version {FLOOR_VERSION} {when}; next: start that version",
+        f"earlier versions do not start on this data; to go back to one, see {GUIDE}#go-back-after-a-migration",
+    ]
+    return Result(report={"undone": True}, changed=changed, lines=lines)
 
 
 def _query_coordinator_level() -> int:
@@ -218,11 +240,6 @@ def _require_confirmation(report: UpgradeReport, data: Path) -> None:
     )
 
 
-def _print_finished(report: UpgradeReport, data: Path, *, as_json: bool) -> int:
-    facts = UpgradeFacts(level=report.level, running_level=report.newest, data=data)
-    return print_result(_build_result(report, facts, _list_regions(data), as_json=as_json), as_json=as_json)
-
-
 def _list_regions(data: Path) -> dict[str, str]:
     """Return the command that shows the upgrade of each additional region."""
     return {
@@ -231,8 +248,12 @@ def _list_regions(data: Path) -> dict[str, str]:
     }
 
 
-def _build_result(report: UpgradeReport, facts: UpgradeFacts, regions: dict[str, str], *, as_json: bool) -> Result:
-    lines = [*describe_upgrade(report, facts), *(f"and {region}: {command}" for region, command in regions.items())]
+def _build_result(report: UpgradeReport, facts: UpgradeFacts, regions: dict[str, str]) -> Result:
     omitted = [Remark(f"the region {region} is not included; see {command}") for region, command in regions.items()]
     status = ExitStatus.DONE if report.finished else ExitStatus.WAITING
-    return Result(report=report, lines=lines, remarks=omitted if as_json else (), status=status)
+    return Result(report=report, lines=list(describe_upgrade(report, facts)), remarks=omitted, status=status)
+
+
+def _build_finished_result(report: UpgradeReport, data: Path) -> Result:
+    facts = UpgradeFacts(level=report.level, running_level=report.newest, data=data)
+    return _build_result(report, facts, _list_regions(data))

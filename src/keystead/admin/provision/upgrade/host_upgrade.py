@@ -7,7 +7,9 @@ rollback. The previous program stays installed too, because each version has its
 import asyncio
 import re
 import shutil
-from collections.abc import Iterable
+import sys
+import time
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -23,17 +25,18 @@ from keystead.admin.provision.database.database_setup import DATABASE_SERVER_UNI
 from keystead.admin.provision.upgrade import database_upgrade, forecast
 from keystead.admin.provision.upgrade.memory_modules import list_memory_modules
 from keystead.backup.state import clones
-from keystead.core.format_level import MIN_WRITTEN_FORMAT_LEVEL, VERSION_BY_LEVEL
+from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL, VERSION_BY_LEVEL
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UnreachableError
 from keystead.host import service_names
 from keystead.host.certificate_store import publish_trust
 from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.endpoint import fetch_component_health, read_endpoint_file
-from keystead.host.system import HostDisk
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.system import HostClock, HostDisk
+from keystead.host.terminal import print_message
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark, Result
 from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives import presence
 
@@ -98,7 +101,7 @@ def _parse_unit_name(unit: str) -> tuple[str, int]:
     return service, int(number or 0)
 
 
-def upgrade_host(*, back: bool, as_json: bool) -> int:
+def upgrade_host(*, back: bool) -> Result:
     """Replace the systemd units, and restart the services one at a time; raises OperatorError.
 
     Each service must be ready before the next is restarted.
@@ -109,12 +112,14 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
     upgrades_server = not back and not clones.is_clone(production.STATE_DIRECTORY)
     if upgrades_server:
         database_upgrade.require_upgradable_server()
-    installed = _restore_previous_units() if back else _install_new_units()
+    wanted = _read_previous_units() if back else systemd_units.render_units()
+    is_current = _do_services_run(wanted)
+    installed = wanted if is_current else _restore_previous_units() if back else _install_new_units()
     if not back:
         database_users.issue_missing_certificates()
         publish_trust(Path("/"))
     progress = _read_progress()  # these units may have stopped since
-    ordered = sort_units_for_upgrade(_list_running_units() | progress.keys())
+    ordered = [] if is_current else sort_units_for_upgrade(_list_running_units() | progress.keys())
     new = systemd_units.render_units().keys() - installed.keys()
     # These modules and their device services come first, because the other modules may hold their root secrets.
     urgent = {int(name.rpartition("-")[2]) for name in service_restarts.list_endangered_modules()}
@@ -127,19 +132,40 @@ def upgrade_host(*, back: bool, as_json: bool) -> int:
         ordered.append(DATABASE_SERVER_UNIT)
     program = _update_command_symlink(installed)  # last, because an older program could not repeat this command
     PROGRESS_FILE.unlink(missing_ok=True)
-    if as_json:
-        print_json(HostUpgradeReport(program, ordered))
-    _print_next_steps(program, back=back)
-    return ExitStatus.DONE
+    changed = not is_current or bool(ordered)
+    return Result(
+        report=HostUpgradeReport(program, ordered),
+        changed=changed,
+        lines=[f"this host runs {program}{'' if changed else ' already'}"],
+        remarks=list(_list_next_steps(back=back)),
+    )
 
 
-def _print_next_steps(program: str, *, back: bool) -> None:
-    print_message(f"this host runs {program}")
+def _do_services_run(units: dict[str, str]) -> bool:
+    """Whether these units are installed, and each service has started since they, the program and Python were."""
+    present = _read_installed_units()
+    is_installed = all(present.get(name) == units[name] for name in units.keys() - {DATABASE_SERVER_UNIT})
+    if not units or not is_installed or presence.exists(PROGRESS_FILE):
+        return False
+    files = [
+        Path(_find_program(units)),
+        Path(sys.executable),
+        *(systemd_units.UNIT_DIRECTORY / name for name in present),
+    ]
+    age_seconds = HostClock().now() / 1000 - max(file.stat().st_ctime for file in files if presence.exists(file))
+    asking = ("systemctl", "show", "--property=ExecMainStartTimestampMonotonic", "--value")
+    starts = [
+        systemd_units.run_command(*asking, unit).strip() for unit in sort_units_for_upgrade(_list_running_units())
+    ]
+    return all(start.isdecimal() and time.monotonic() - int(start) / 1e6 < age_seconds for start in starts)
+
+
+def _list_next_steps(*, back: bool) -> Iterator[Remark]:
     if warning := clone_checks.find_machine_warning(production.STATE_DIRECTORY):
-        print_message(f"warning: {warning.what}", warning.next_step)
-    print_message("next: the same on the other hosts, one after the other")
-    if not back:
-        print_message(f"then, once you are sure that you will not roll back: {format_command('upgrade', 'finish')}")
+        yield Remark(f"warning: {warning.what}", [warning.next_step])
+    yield Remark("next: the same on the other hosts, one after the other")
+    if not back and read_data_format_level(HostDisk(production.DOMAIN_DIRECTORY)) < MAX_SUPPORTED_FORMAT_LEVEL:
+        yield Remark(f"then, once you are sure that you will not roll back: {format_command('upgrade', 'finish')}")
 
 
 def _require_systemd_host() -> None:

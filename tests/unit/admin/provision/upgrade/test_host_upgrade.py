@@ -1,7 +1,9 @@
 """``keystead upgrade host`` restarts roles in order, and keeps the way back."""
 
 import shlex
+import subprocess
 import sys
+import time
 from pathlib import Path
 from unittest.mock import AsyncMock
 
@@ -23,6 +25,7 @@ from keystead.host.service_names import HSM_CONFIG_FILE, write_module_list
 from keystead.host.system import HostDisk
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from tests.hosts import pages
+from tests.twice import run_twice
 
 OLD_VERSION = VERSION_BY_LEVEL[MAX_SUPPORTED_FORMAT_LEVEL - 1]
 OLD_UNIT_TEXT = "[Service]\nExecStart=/opt/keystead/bin/keystead serve\n"
@@ -91,15 +94,34 @@ def test_services_are_upgraded_in_order_and_rolled_back_in_reverse_order(command
     before = (tmp_path / "units" / "keystead-coordinator.service").read_text()
     for _ in range(2):  # an interrupted upgrade is repeated
         commands.clear()
-        host_upgrade.upgrade_host(back=False, as_json=True)
+        host_upgrade.upgrade_host(back=False)
         assert list_restarted_services(commands) == UPGRADE_ORDER
     assert (tmp_path / "units" / "keystead-link.service").exists()
     assert (tmp_path / "keystead").readlink().name == "keystead"
     commands.clear()
-    host_upgrade.upgrade_host(back=True, as_json=True)
+    host_upgrade.upgrade_host(back=True)
     assert list_restarted_services(commands) == UPGRADE_ORDER[::-1]
     assert {path.name: path.read_text() for path in (tmp_path / "units").iterdir()} == dict.fromkeys(OLD_UNITS, before)
     assert (tmp_path / "keystead").readlink() == tmp_path / "program"
+
+
+def test_services_that_run_the_installed_program_are_not_restarted(commands, monkeypatch, capsys):
+    answer, starts = systemd_units.run_command, {}
+
+    def run_systemctl(*command):
+        if "restart" in command:
+            starts[command[-1]] = str(time.monotonic_ns() // 1000 + 50_000)  # the times of files are coarse
+        return starts.get(command[-1], "0") if "show" in command else answer(*command)
+
+    def run(*words):
+        return subprocess.CompletedProcess(words, run_cli(list(words)), *capsys.readouterr())
+
+    monkeypatch.setattr(systemd_units, "run_command", run_systemctl)
+    run_twice(run, "upgrade host")
+    assert list_restarted_services(commands) == UPGRADE_ORDER
+    starts["keystead-audit.service"] = "1"  # before an update of Python
+    assert host_upgrade.upgrade_host(back=False).changed
+    run_twice(run, "upgrade host", "--back")
 
 
 @pytest.mark.usefixtures("commands")
@@ -107,7 +129,7 @@ def test_a_rollback_keeps_the_safe_patroni(tmp_path: Path) -> None:
     unit = tmp_path / "units" / "keystead-database-server.service"
     unit.write_text("[Service]\nExecStart=/usr/bin/patroni patroni.yml\n")
     for back in (False, True):
-        host_upgrade.upgrade_host(back=back, as_json=True)
+        host_upgrade.upgrade_host(back=back)
         assert "/opt/keystead-patroni" in unit.read_text()
 
 
@@ -115,10 +137,10 @@ def test_services_that_the_older_version_lacks_are_stopped(
     commands: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They have no unit any more that could be restarted."""
-    host_upgrade.upgrade_host(back=False, as_json=True)
+    host_upgrade.upgrade_host(back=False)
     monkeypatch.setattr(sys.modules[__name__], "RUNNING", f"{RUNNING}keystead-events.service loaded active running\n")
     commands.clear()
-    host_upgrade.upgrade_host(back=True, as_json=True)
+    host_upgrade.upgrade_host(back=True)
     assert "systemctl stop keystead-events.service" in commands
     assert list_restarted_services(commands) == UPGRADE_ORDER[::-1]
 
@@ -128,7 +150,7 @@ def refuse_roll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str) -
     monkeypatch.setattr(sys.modules[__name__], "OLD_VERSION", version)
     (tmp_path / "domain" / "format-level").write_text("10")
     with select_installation(Selection(layout=SystemdLayout())), pytest.raises(ForbiddenError) as refusal:
-        host_upgrade.upgrade_host(back=False, as_json=True)
+        host_upgrade.upgrade_host(back=False)
     assert sorted(path.name for path in (tmp_path / "units").iterdir()) == OLD_UNITS
     return refusal.value.next_step
 
@@ -144,9 +166,9 @@ def test_an_older_version_is_replaced_only_while_the_services_are_stopped(comman
 
     publish_data_format_level(HostDisk(tmp_path / "domain"), MIN_WRITTEN_FORMAT_LEVEL)
     with pytest.raises(ForbiddenError, match="the data was migrated"):
-        host_upgrade.upgrade_host(back=True, as_json=True)
+        host_upgrade.upgrade_host(back=True)
     (tmp_path / "domain" / "format-level").write_text("10")  # the files that the migration kept
-    assert host_upgrade.upgrade_host(back=True, as_json=True) == 0
+    assert host_upgrade.upgrade_host(back=True).changed
 
 
 @pytest.mark.usefixtures("commands")
@@ -165,11 +187,11 @@ def test_no_stop_is_advised_that_would_destroy_a_root_secret(tmp_path, monkeypat
 
 def test_a_rollback_is_rejected_after_the_upgrade_was_finished(commands: list[str], tmp_path: Path) -> None:
     """The older version could not read what was stored since."""
-    host_upgrade.upgrade_host(back=False, as_json=True)
+    host_upgrade.upgrade_host(back=False)
     commands.clear()
     publish_data_format_level(HostDisk(tmp_path / "domain"), MAX_SUPPORTED_FORMAT_LEVEL)
     with pytest.raises(ForbiddenError, match="the upgrade was finished"):
-        host_upgrade.upgrade_host(back=True, as_json=True)
+        host_upgrade.upgrade_host(back=True)
     assert list_restarted_services(commands) == []
     assert (tmp_path / "units" / "keystead-events.service").exists()
 
@@ -187,12 +209,12 @@ def test_a_rollback_is_rejected_if_saving_the_old_units_was_interrupted(
 
     monkeypatch.setattr(systemd_units, "write_public_file", interrupted)
     with pytest.raises(KeyboardInterrupt):
-        host_upgrade.upgrade_host(back=False, as_json=True)
+        host_upgrade.upgrade_host(back=False)
     monkeypatch.setattr(systemd_units, "write_public_file", write)
     with pytest.raises(ForbiddenError, match="no systemd units from a previous version"):
-        host_upgrade.upgrade_host(back=True, as_json=True)
+        host_upgrade.upgrade_host(back=True)
     assert list_restarted_services(commands) == []
-    host_upgrade.upgrade_host(back=False, as_json=True)
+    host_upgrade.upgrade_host(back=False)
     assert sorted(path.name for path in (tmp_path / "former").iterdir()) == OLD_UNITS
 
 
@@ -210,10 +232,10 @@ def test_a_repeated_upgrade_stops_at_the_service_that_it_broke(
     monkeypatch.setattr(host_upgrade, "_find_problems", problems)
     for _ in range(2):
         with pytest.raises(UnreachableError, match="module@1"):
-            host_upgrade.upgrade_host(back=False, as_json=True)
+            host_upgrade.upgrade_host(back=False)
         assert list_restarted_services(commands)[-1] == "module@1"
     monkeypatch.setattr(host_upgrade, "_find_problems", lambda _: set())
-    host_upgrade.upgrade_host(back=True, as_json=True)
+    host_upgrade.upgrade_host(back=True)
     assert not (tmp_path / "upgrade.json").exists()
 
 
@@ -251,7 +273,7 @@ def test_the_advised_rollback_first_revives_the_module_that_holds_the_others_roo
 
     monkeypatch.setattr(systemd_units, "run_command", run_with_broken_version)
     with pytest.raises(UnreachableError, match="module@1") as failure:
-        host_upgrade.upgrade_host(back=False, as_json=True)
+        host_upgrade.upgrade_host(back=False)
     commands.clear()
     assert run_cli(shlex.split(failure.value.next_step.rpartition(": keystead ")[2])) == 0
     steps = [command.rpartition(" ")[2] for command in commands if command == "wait" or "module@" in command]
@@ -267,12 +289,12 @@ def test_the_last_running_module_is_restarted_only_if_all_root_secrets_are_in_fi
 ) -> None:
     monkeypatch.setattr(sys.modules[__name__], "RUNNING", "keystead-module@2.service loaded active running\n")
     stopped.add("module-1")
-    host_upgrade.upgrade_host(back=False, as_json=True)
+    host_upgrade.upgrade_host(back=False)
     assert list_restarted_services(commands) == ["module@2"]
     commands.clear()
     (tmp_path / "data" / module / slot_file).touch()
     with pytest.raises(ForbiddenError, match="module-1 is not ready"):
-        host_upgrade.upgrade_host(back=False, as_json=True)
+        host_upgrade.upgrade_host(back=False)
     assert list_restarted_services(commands) == []
 
 
@@ -286,7 +308,7 @@ def test_no_command_restarts_a_module_whose_hsm_is_gone(
     reports = [{"module-1": MonitoringReport("", (HSM_UNAVAILABLE_METRIC.sample(is_gone),))} for is_gone in (1, 1, 0)]
     monkeypatch.setattr(service_restarts, "read_reports_from_processes", AsyncMock(side_effect=reports))
     with pytest.raises(ForbiddenError, match="its HSM is unavailable"):
-        host_upgrade.upgrade_host(back=False, as_json=True)
+        host_upgrade.upgrade_host(back=False)
     with pytest.raises(ForbiddenError, match="its HSM is unavailable"):
         service_restarts.restart_and_wait("module-1", must_be_ready=True)
     assert not any("module@1" in command for command in commands)
@@ -298,4 +320,4 @@ def test_no_command_restarts_a_module_whose_hsm_is_gone(
 def test_a_rollback_is_rejected_before_an_upgrade() -> None:
     """Nothing is restarted."""
     with pytest.raises(ForbiddenError, match="no systemd units from a previous version"):
-        host_upgrade.upgrade_host(back=True, as_json=True)
+        host_upgrade.upgrade_host(back=True)
