@@ -1,6 +1,6 @@
 """Runs a command twice, and checks the second run against the command's row.
 
-``tests/unit/interfaces/test_twice.py`` looks for such a call for every command that changes something.
+``tests/unit/interfaces/test_rows.py`` looks for such a call for every command that changes something.
 """
 
 import json

@@ -3,12 +3,14 @@
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from enum import Enum
 from typing import Final, NamedTuple, TypeAlias
 
 from typer.core import TyperArgument, TyperCommand, TyperGroup, TyperOption
 
 from keystead.cli.app import build_cli
+from keystead.cli.help_layout import format_default, format_syntax, list_remarks
+from keystead.host.commands.row import Effect
+from keystead.host.commands.table import COMMANDS
 from keystead.host.exit_status import EXIT_STATUS_DESCRIPTIONS
 from tools.markdown import GENERATED_NOTICE, render_table
 
@@ -22,14 +24,19 @@ _INTRODUCTION: Final = """\
 
 Commands print their results to standard output, or JSON with `--json`. Errors go to standard error, include the next
 step to take, and set the exit status. Commands that run until they are stopped have no `--json`. Tables are not
-truncated when the output is not a terminal. Every command accepts `--help` or `-h`.
+truncated when the output is not a terminal. Every command accepts `--help` or `-h`, and choices ignore letter case.
 
 A command does not guess. An option without effect, an empty value, or two values for an option that takes one are
 usage errors, and so is a change that could mean two installations: name one with `--data`. Give each `NAME=VALUE`
 separately. If a value itself contains `,NAME=`, put a backslash before that comma.
 
-A command asks before a step at which something is at stake. Without a terminal, the answer is no, and the exit
-status says so. A script answers with `--yes`, or with `--fingerprint` if the question is about one.
+A command whose goal already holds changes nothing, says so, and exits with 0, so you can repeat one that was
+interrupted. The JSON of every change has the member `changed`. An unknown name stays an error, so that a typo never
+passes for an erasure or a revocation. These commands act again each time: {acting_again}.
+
+A command asks before a step at which something is at stake. The question appears on the terminal even if the output is
+redirected. If standard input is no terminal, the answer is no, and the exit status says so.
+A script answers with `--yes`, or with `--fingerprint` if the question is about one.
 
 Output can contain names, errors and other text from untrusted sources. Characters that are invisible or could control
 the terminal are escaped as in JSON: for example, ESC is printed as `\\u001b`.
@@ -60,10 +67,11 @@ def render_page() -> str:
             # The sections name a common option by its syntax, so only one meaning of it can be common.
             common.setdefault(row.syntax, row)
     common_rows = sorted(common.values())
+    acting_again = [f"`{row.name}`" for row in COMMANDS.values() if row.effect is Effect.ACTS_AGAIN]
     statuses = ((str(status.value), meaning) for status, meaning in EXIT_STATUS_DESCRIPTIONS.items())
     return "".join(
         [
-            _INTRODUCTION,
+            _INTRODUCTION.format(acting_again=", ".join(acting_again)),
             render_table(("Exit status", "Meaning"), statuses),
             GENERATED_NOTICE,
             "\n## Common options\n\n",
@@ -102,39 +110,9 @@ def _list_rows(command: Command) -> list[_Row]:
 
 
 def _build_row(parameter: Parameter) -> _Row:
-    meaning = [_escape(parameter.help or "")]
-    if choices := parameter.type_descriptor.choices:
-        meaning.append(f"One of {', '.join(f'`{choice}`' for choice in choices)}.")
-    minimum, maximum = parameter.min, parameter.max
-    if minimum is not None:
-        limits = f"Only {minimum}." if minimum == maximum else f"From {minimum} to {maximum}."
-        meaning.append(f"At least {minimum}." if maximum is None else limits)
-    if parameter.envvar:
-        meaning.append(f"Environment variable: `{parameter.envvar}`.")
-    return _Row(f"`{_format_syntax(parameter)}`", " ".join(meaning).strip(), _format_default(parameter))
-
-
-def _format_syntax(parameter: Parameter) -> str:
-    if isinstance(parameter, TyperArgument):
-        syntax = parameter.metavar or str(parameter.name).upper()
-    else:
-        syntax = " / ".join([*parameter.opts, *parameter.secondary_opts])
-        if not parameter.is_flag:
-            syntax += f" {parameter.metavar or parameter.opts[0].rpartition('-')[2].upper()}"
-    if (parameter.multiple or parameter.nargs < 0) and "..." not in syntax:
-        syntax += "..."
-    return syntax.replace("|", "\\|")
-
-
-def _format_default(parameter: Parameter) -> str:
-    default = parameter.default
-    if parameter.required:
-        return "required"
-    if isinstance(parameter.show_default, str):
-        return _escape(parameter.show_default)
-    if not parameter.show_default or default is False or default in (None, "", (), []):
-        return ""
-    return f"`{default.value if isinstance(default, Enum) else default}`"
+    meaning = _escape(" ".join([parameter.help or "", *list_remarks(parameter)]))
+    syntax = format_syntax(parameter).replace("|", "\\|")
+    return _Row(f"`{syntax}`", meaning, "required" if parameter.required else _escape(format_default(parameter)))
 
 
 def _escape(text: str) -> str:

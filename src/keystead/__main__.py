@@ -46,9 +46,12 @@ def main() -> int:
     if sys.platform == "linux":
         _trust_system_authorities()
         return _run_on_linux()
-    from keystead.cli.platforms import run_client_cli  # noqa: PLC0415
+    if sys.platform == "win32":
+        from keystead.host.terminal import use_utf8_and_line_feeds  # noqa: PLC0415
 
-    return run_client_cli(sys.argv[1:])
+        use_utf8_and_line_feeds()
+    _choose_lazy_imports(sys.argv[1:])
+    return _run_cli(sys.argv[1:])
 
 
 def _print_unless_interrupted(kind: type[BaseException], error: BaseException, traceback: TracebackType | None) -> None:
@@ -124,6 +127,7 @@ def _run_on_linux() -> int:
 
             reopen_closed_standard_streams()
             try_print_message("starting")
+    _choose_lazy_imports(sys.argv[1:])
     return _run_cli(sys.argv[1:])
 
 
@@ -144,6 +148,15 @@ def _run_cli(arguments: list[str]) -> int:
     from keystead.cli.app import run_cli  # noqa: PLC0415
 
     return run_cli(arguments)
+
+
+def _choose_lazy_imports(arguments: list[str]) -> None:
+    """Switch lazy imports on if the command's row asks for them. The keyword ``lazy`` would not compile on 3.14."""
+    if sys.version_info >= (3, 15):
+        from keystead.host.commands.table import find_command  # noqa: PLC0415
+
+        if (row := find_command(arguments)) and row.imports_lazily:
+            sys.set_lazy_imports("all")
 
 
 if __name__ == "__main__":

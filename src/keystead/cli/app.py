@@ -1,38 +1,37 @@
 """Builds the command tree, runs a command line, and turns an error into its message and exit status."""
 
+import os
+import sys
 from collections.abc import Mapping
 from copy import copy
-from typing import Annotated, cast
+from typing import Annotated, Any, Final, cast
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperGroup
+from typer.exceptions import TyperException
 from typer.models import CommandInfo
 
-from keystead.cli.help_layout import (
-    HELP_PANELS,
-    HELP_PANELS_BY_GROUP,
-    arrange_help,
-    group_options,
-    show_flags_without_values,
-)
-from keystead.cli.ignored_options import parse_levels, refuse_ignored_options
+from keystead.cli.command_line import CommandLine, parse_command_line, split_cluster_options
+from keystead.cli.ignored_options import refuse_ignored_options
 from keystead.cli.output_paths import refuse_misleading_outputs
 from keystead.cli.results import print_returned_results
-from keystead.cli.selection import check_installation, list_skipped_regions, read_selection, split_cluster_options
+from keystead.cli.selection import check_installation, list_skipped_regions, read_selection
 from keystead.cli.top_level import COMMAND_GROUPS, app
 from keystead.errors import OperatorError, UsageError
 from keystead.host import manual
 from keystead.host.advice import (
     Selection,
     complete_commands,
-    format_remote_command,
     get_cluster_options,
     remember_arguments,
     select_cluster,
     select_installation,
 )
+from keystead.host.commands.table import COMMANDS
 from keystead.host.exit_status import EXIT_STATUSES
 from keystead.host.terminal import ExitStatus, print_message, stream_lines
+
+ALL_COMMANDS_TOPIC: Final = "all"
 
 
 @app.command("help")
@@ -40,19 +39,26 @@ def show_help(
     command: Annotated[
         list[str] | None,
         typer.Argument(
-            help="The command, such as: key create. Or a page, such as: tls. Add .md if a command has the same name.",
-            show_default="all commands",
+            help="A command, such as: key create. Or all, for the list of all commands. "
+            "Or a page, such as: tls. Add .md if a command has the same name.",
+            show_default="the everyday commands",
         ),
     ] = None,
 ) -> None:
     """Show the help of a command, or a page of the manual."""
     words = command or []
-    if len(words) == 1 and _is_page_name(page := words[0].partition("#")[0]):
-        stream_lines(manual.read_page(page).splitlines())
-        return
-    if any(word.startswith("-") for word in words):
+    if words == [ALL_COMMANDS_TOPIC]:
+        from keystead.cli.help_layout import format_all_commands
+
+        stream_lines(format_all_commands(build_cli()))
+    elif len(words) == 1 and _is_page_name(page := words[0].partition("#")[0]):
+        from keystead.output.pages import print_page
+
+        print_page(manual.read_page(page))
+    elif any(word.startswith("-") for word in words):
         raise UsageError("help takes only the name of a command", "for example: keystead help key create")
-    raise typer.Exit(run_cli([*words, "--help"]))
+    else:
+        raise typer.Exit(run_cli([*words, "--help"]))
 
 
 def _is_page_name(word: str) -> bool:
@@ -61,7 +67,7 @@ def _is_page_name(word: str) -> bool:
 
 
 def build_cli(first_argument: str | None = None) -> TyperGroup:
-    """Build the command tree.
+    """Build the command tree; raises LookupError for a command without a row.
 
     Building a command takes time, so if the first argument names a command or group, all others are left out.
     """
@@ -72,14 +78,9 @@ def build_cli(first_argument: str | None = None) -> TyperGroup:
         root, groups = app, list(COMMAND_GROUPS)
     commands = cast("TyperGroup", typer.main.get_command(root))
     for group in groups:
-        subcommands = typer.main.get_group(group.app)
-        arrange_help(subcommands, HELP_PANELS_BY_GROUP.get(group.app.info.name, {}))
-        commands.add_command(subcommands)
-    arrange_help(commands, HELP_PANELS)
+        commands.add_command(typer.main.get_group(group.app))
+    _prepare(commands, ())
     print_returned_results(commands)
-    show_flags_without_values(commands, commands.context_settings)
-    for name in commands.commands.keys() & {"up", "init", "join"}:
-        group_options(cast("TyperCommand", commands.commands[name]))
     return commands
 
 
@@ -87,28 +88,18 @@ def _get_name(command: CommandInfo) -> str:
     return command.name or getattr(command.callback, "__name__", "")
 
 
-def _suggest_missing_group(root: TyperGroup, word: str = "") -> None:
-    """Raise UsageError for a subcommand without its group, for which the parser would suggest a similar word."""
-    groups = [name for name, group in root.commands.items() if word in getattr(group, "commands", ())]
-    if groups and word not in root.commands:
-        meant = " or ".join(f"'{group} {word}'" for group in groups)
-        raise UsageError(f"there is no command '{word}'", f"did you mean {meant}?")
+def _prepare(command: Any, path: tuple[str, ...]) -> None:  # noqa: ANN401 - typer keeps the type private
+    """Require a row for every command, and let all choices ignore letter case."""
+    if not isinstance(command, TyperGroup) and " ".join(path) not in COMMANDS:
+        message = f"the command '{' '.join(path)}' has no row in host/commands/table.py"
+        raise LookupError(message)
+    for option in command.params:
+        option.type_descriptor.parameter_info.case_sensitive = False
+    for name, subcommand in getattr(command, "commands", {}).items():
+        _prepare(subcommand, (*path, name))
 
 
-def _point_out_misplaced_options(root: TyperGroup, arguments: list[str]) -> None:
-    """Say where a group's option belongs, after the parser has rejected it behind the subcommand."""
-    levels = list(parse_levels(root, arguments))
-    understood = {name for level in levels for option in level.typed for name in option.opts}
-    rejected = {word.partition("=")[0] for word in arguments if word.startswith("-")} - understood
-    if arguments[:1] == ["verify"] and rejected & {"--domain", "--fingerprint"}:
-        print_message(f"to check an erasure statement, run: {format_remote_command('shred', *arguments)}")
-    for group, subcommand in zip(levels, levels[-1].path, strict=False):
-        if not group.command.invoke_without_command:  # otherwise, its options may mean something else
-            for name in rejected.intersection(name for option in group.command.params for name in option.opts):
-                print_message(f"put {name} in front of '{subcommand}'")
-
-
-def run_cli(arguments: list[str]) -> int:
+def run_cli(arguments: list[str], *, platform: str = sys.platform) -> int:
     """Run a command, print its error if it fails, and return its exit status."""
     try:
         cluster, arguments = split_cluster_options(arguments)
@@ -118,33 +109,37 @@ def run_cli(arguments: list[str]) -> int:
     # In a pod, the agent has selected the cluster.
     cluster_options = tuple(word for option in cluster.items() for word in option) or get_cluster_options()
     with select_cluster(cluster_options), remember_arguments(arguments):
-        return _run_command(arguments, cluster)
+        return _run_command(arguments, cluster, platform)
 
 
-def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
+def _run_command(arguments: list[str], cluster: Mapping[str, str], platform: str) -> int:
     selection = Selection()
     try:
-        commands = build_cli(*arguments[:1])
-        _suggest_missing_group(commands, *arguments[:1])
-        refuse_ignored_options(commands, arguments)
-        refuse_misleading_outputs(commands, arguments)
-        if cluster:
+        line = parse_command_line(build_cli(*arguments[:1]), arguments)
+        if _needs_help(line):
+            from keystead.cli.help_layout import format_help
+
+            stream_lines(format_help(line))
+            return ExitStatus.DONE if line.has("--help") else ExitStatus.USAGE
+        if platform != "linux":
+            from keystead.cli.platforms import require_portable
+
+            require_portable(line, has_cluster=bool(cluster))
+        refuse_ignored_options(line)
+        refuse_misleading_outputs(line)
+        if cluster and line.row:
             from keystead.cli.cluster import run_on_cluster
 
-            run_on_cluster(commands, cluster, arguments)
-            return 0
-        selection = read_selection(commands, arguments)
+            return run_on_cluster(line, line.row, cluster, lambda words: _invoke(line, words))
+        selection = read_selection(line)
         with select_installation(selection):
-            check_installation(commands, arguments, selection)
-            return _run_selected_command(commands, arguments, selection)
+            if platform == "linux":  # no host runs elsewhere
+                check_installation(line, selection)
+            return _report_skipped_regions(line, selection, _invoke(line, arguments))
     except OperatorError as error:
         with select_installation(selection):
             print_message(complete_commands(error.problem), *error.details, complete_commands(error.next_step))
         return next(EXIT_STATUSES[kind] for kind in type(error).__mro__ if kind in EXIT_STATUSES)
-    except SystemExit as system_exit:
-        if system_exit.code == ExitStatus.USAGE:
-            _point_out_misplaced_options(build_cli(*arguments[:1]), arguments)
-        return system_exit.code if isinstance(system_exit.code, int) else int(system_exit.code is not None)
     except OSError as error:
         print_message(
             f"{error.strerror or type(error).__name__}{'' if error.filename is None else f': {error.filename}'}",
@@ -159,16 +154,32 @@ def _run_command(arguments: list[str], cluster: Mapping[str, str]) -> int:
         return ExitStatus.FAILED
 
 
-def _run_selected_command(commands: TyperGroup, arguments: list[str], selection: Selection) -> int:
-    """Run a command, and turn its success into a partial result if it had to leave out a missing region."""
-    status = ExitStatus.DONE
+def _needs_help(line: CommandLine) -> bool:
+    """Return whether the user asks for help, or has named a group and nothing else."""
+    last = line.levels[-1]
+    is_completing = "_KEYSTEAD_COMPLETE" in os.environ
+    return not is_completing and (line.has("--help") or (last.command.no_args_is_help and not last.words))
+
+
+def _invoke(line: CommandLine, arguments: list[str]) -> int:
+    """Have typer convert the values and call the command, and return its exit status."""
     try:
-        commands(arguments)
+        return line.levels[0].command(arguments, prog_name="keystead", standalone_mode=False) or ExitStatus.DONE
+    except TyperException as error:
+        from keystead.cli.usage_errors import explain_usage_error
+
+        raise explain_usage_error(line, error.format_message()) from None
+    except typer.Abort:  # the input ended at a prompt
+        return ExitStatus.FAILED
     except SystemExit as system_exit:
-        if system_exit.code not in {ExitStatus.DONE, ExitStatus.WAITING}:
-            raise
-        status = ExitStatus(system_exit.code)
-    for missing in list_skipped_regions(commands, arguments, selection):
+        return system_exit.code if isinstance(system_exit.code, int) else int(system_exit.code is not None)
+
+
+def _report_skipped_regions(line: CommandLine, selection: Selection, status: int) -> int:
+    """Turn a command's success into a partial result if it had to leave out a missing region."""
+    if status not in {ExitStatus.DONE, ExitStatus.WAITING}:
+        return status
+    for missing in list_skipped_regions(line, selection):
         problem = f"the result is incomplete, because {missing.problem}"
         print_message(problem, missing.next_step, "if the region comes back, repeat this command")
         status = ExitStatus.WAITING

@@ -6,7 +6,7 @@ from typing import Annotated
 import typer
 
 from keystead.cli.host_admission import AgentKeysOption, KeysOption, SignaturesOption
-from keystead.cli.options import DataOption, JsonOption
+from keystead.cli.options import RARE_OPTIONS, DataOption, JsonOption
 from keystead.host.advice import format_repetition
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import print_message
@@ -14,12 +14,18 @@ from keystead.host.terminal import print_message
 NotExposedOption = Annotated[
     list[str] | None,
     typer.Option(
-        metavar="NAME", help="A host, module, operator or recovery key that the intruder never had. Can be repeated."
+        metavar="NAME",
+        rich_help_panel=RARE_OPTIONS,
+        help="A host, module, operator or recovery key that the intruder never had. Can be repeated.",
     ),
 ]
 BackupKeysOption = Annotated[
     Path | None,
-    typer.Option(metavar="FILE", help="A file of backup keygen, which dates its recovery keys for --exposed-at."),
+    typer.Option(
+        metavar="FILE",
+        rich_help_panel=RARE_OPTIONS,
+        help="A file of backup keygen, which dates its recovery keys for --exposed-at.",
+    ),
 ]
 
 

@@ -3,14 +3,14 @@
 import os
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from copy import copy
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import typer
 
+from keystead.cli.command_line import CommandLine, Level
 from keystead.errors import UsageError
-from keystead.host.advice import format_arguments, is_among
+from keystead.host.advice import format_arguments
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY, OPTIONS_BY_SWITCH
 from keystead.host.terminal import print_message
 
@@ -68,36 +68,6 @@ def format_given_options(context: typer.Context, omitted: Collection[str]) -> st
     return shlex.join(words)
 
 
-class Level(NamedTuple):
-    """The part of a command line that belongs to one group or command."""
-
-    path: tuple[str, ...]
-    command: Any
-    values: Mapping[str, object]
-    typed: list[Any]
-    """The options in the order in which they were typed, with repetitions."""
-    words: list[str]
-    """The command line after ``path``."""
-
-
-def parse_levels(root: Any, arguments: Sequence[str]) -> Iterator[Level]:  # noqa: ANN401 - typer keeps the type private
-    """Split a command line, without checking its values or running anything."""
-    command, words = root, list(arguments)
-    path: tuple[str, ...] = ()
-    while command is not None:
-        values, remaining, order = _parse(root, command, words)
-        yield Level(path, command, values, [option for option in order if option.opts[0].startswith("-")], words)
-        name, *words = remaining or [""]
-        command = getattr(command, "commands", {}).get(name)
-        path += (name,)
-
-
-def _parse(root: Any, command: Any, words: Sequence[str]) -> Any:  # noqa: ANN401
-    # A command remembers its help option, so the context needs the settings that name it.
-    context = typer.Context(command, resilient_parsing=True, **root.context_settings)
-    return command.make_parser(context).parse_args(list(words))
-
-
 class Mistake(NamedTuple):
     """An option that would have no effect, or lose a value."""
 
@@ -106,13 +76,10 @@ class Mistake(NamedTuple):
     next_step: str
 
 
-def refuse_ignored_options(root: Any, arguments: Sequence[str]) -> None:  # noqa: ANN401
+def refuse_ignored_options(line: CommandLine) -> None:
     """Raise UsageError for the first option that would have no effect. The parser reports invalid ones later."""
-    levels = list(parse_levels(root, arguments))
-    if any("--help" in option.opts for level in levels for option in level.typed):
-        return
-    for mistake in _find_mistakes(root, levels):
-        if not _is_repeated_by_restart(levels[-1], mistake.option):
+    for mistake in _find_mistakes(line.levels):
+        if not _is_repeated_by_restart(line.levels[-1], mistake.option):
             raise UsageError(f"nothing was done, because {mistake.problem}", mistake.next_step)
         print_message(mistake.problem, mistake.next_step)
 
@@ -123,27 +90,28 @@ def _is_repeated_by_restart(level: Level, option: str) -> bool:
         return False
     from keystead.host.config.supervised_settings import read_last_options
 
-    data = level.values.get("data") or os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY
+    data = level.values.get("--data", [""])[-1] or os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY
     last = read_last_options(Path(str(data)))
     if any(word.partition("=")[0] in NEEDED_OPTIONS["up"].get(option, ()) for word in last):
         return False  # the option had an effect then
-    (value,) = (level.values[typed.name] for typed in set(level.typed) if typed.opts[0] == option)
-    return all(f"{option}={item}" in last for item in (value if isinstance(value, list) else [value]))
+    is_repeatable = any(typed.multiple for typed in level.typed if typed.opts[0] == option)
+    return all(f"{option}={item}" in last for item in level.values[option][0 if is_repeatable else -1 :])
 
 
-def _find_mistakes(root: Any, levels: Sequence[Level]) -> Iterator[Mistake]:  # noqa: ANN401
+def _find_mistakes(levels: Sequence[Level]) -> Iterator[Mistake]:
     for level in levels:
-        yield from _find_lost_values(root, level)
+        yield from _find_lost_values(level)
         yield from _find_options_without_effect(level)
         # Such a group is also a command, and its options belong to that command alone.
         if level.path and level.typed and level is not levels[-1] and level.command.invoke_without_command:
             yield _describe_misplaced_options(level, levels[-1])
 
 
-def _find_lost_values(root: Any, level: Level) -> Iterator[Mistake]:  # noqa: ANN401
-    values = _collect_all_values(root, level)
-    for option in dict.fromkeys(level.typed):
-        name, given = option.opts[0], values.get(option.name, ())
+def _find_lost_values(level: Level) -> Iterator[Mistake]:
+    for option in level.command.params:
+        name, given = option.opts[0], level.values.get(option.opts[0], ())
+        if not name.startswith("-"):
+            continue
         if len(set(given)) > 1 and not option.multiple:  # the values are not shown, because one may be secret
             names = " or ".join([name, *option.secondary_opts])
             yield Mistake(name, f"{names} was given {len(given)} times, but takes one value", "keep only one of them")
@@ -151,18 +119,8 @@ def _find_lost_values(root: Any, level: Level) -> Iterator[Mistake]:  # noqa: AN
             yield Mistake(name, f"{name} is empty", "give it a value, or omit it")
 
 
-def _collect_all_values(root: Any, level: Level) -> Mapping[str, Sequence[object]]:  # noqa: ANN401
-    """Return every value of each option. The parser keeps only the last one, unless the option can be repeated."""
-    command = copy(level.command)
-    command.params = list(map(copy, command.params))
-    for option in command.params:
-        option.multiple = True
-    values: Mapping[str, Sequence[object]] = _parse(root, command, level.words)[0]
-    return values
-
-
 def _find_options_without_effect(level: Level) -> Iterator[Mistake]:
-    typed = {option.opts[0] for option in level.typed} | ({"hosts"} if level.values.get("hosts") else set())
+    typed = set(level.values)
     for option, others in _select_rules(NEEDED_OPTIONS, level.path):
         if option in typed and typed.isdisjoint(others):
             yield Mistake(option, f"{option} has no effect without {others[0]}", f"add {others[0]}, or omit {option}")
@@ -175,7 +133,7 @@ def _select_rules(
     table: Mapping[str, Mapping[str, tuple[str, ...]]], path: Sequence[str]
 ) -> Iterator[tuple[str, tuple[str, ...]]]:
     for beginning, rules in table.items():
-        if not beginning or is_among(" ".join(path), (beginning,)):
+        if list(path[: len(beginning.split())]) == beginning.split():
             yield from rules.items()
 
 

@@ -8,7 +8,9 @@ import typer
 
 from keystead.cli import shell_selection
 from keystead.errors import UsageError
-from keystead.host.advice import IAM_COMMANDS, format_repetition, is_among, is_cluster_selected
+from keystead.host.advice import format_repetition, is_cluster_selected
+from keystead.host.commands.row import Command, Place
+from keystead.host.commands.table import find_command_or_group
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.directory_stamp import require_stamp
@@ -19,7 +21,6 @@ from keystead.primitives import presence
 DEFAULT_REQUEST_LIFETIME: Final = "7d"
 RARE_OPTIONS: Final = "Rare options"
 """The heading under which the help of an everyday command lists what few users need."""
-_ACCESS_COMMANDS: Final = ("access", "kmip", "principal", "signer")
 
 
 def is_data_directory_named(context: typer.Context) -> bool:
@@ -51,18 +52,18 @@ def resolve_data_directory(context: typer.Context, data: Path) -> Path:
     """
     if is_cluster_selected() or context.params.get("iam"):
         return data
-    command = context.command_path.removeprefix(context.find_root().command_path).strip()
+    command = find_command_or_group(context.command_path.removeprefix(context.find_root().command_path).split())
     data = _choose_data_directory(context, command, data)
     # A variable such as KEYSTEAD_DATA is easily forgotten, so it does not settle who loses or gains access.
-    is_about_access = is_among(command, _ACCESS_COMMANDS)
+    is_about_access = command.place in {Place.IDENTITIES, Place.IAM}
     is_chosen = is_data_directory_named(context) or shell_selection.read_shell_selection()
     is_guessed_trial = not is_chosen and os.path.realpath(data) != str(STATE_DIRECTORY)
-    if not is_data_option_typed(context) and (is_about_access or is_guessed_trial):
+    if not is_data_option_typed(context) and (is_about_access or (is_guessed_trial and command.changes_installation)):
         _compare_with_aws_configuration(command, data)
     return data
 
 
-def _choose_data_directory(context: typer.Context, command: str, data: Path) -> Path:
+def _choose_data_directory(context: typer.Context, command: Command, data: Path) -> Path:
     is_explicit = is_data_directory_named(context)
     if not is_explicit and (selected := shell_selection.find_redirection(command)):
         shell_selection.check_redirection(command, selected)
@@ -82,20 +83,18 @@ def _choose_data_directory(context: typer.Context, command: str, data: Path) -> 
     return data
 
 
-def _compare_with_aws_configuration(command: str, data: Path) -> None:
+def _compare_with_aws_configuration(command: Command, data: Path) -> None:
     """Raise UsageError for a change if the AWS configuration, which clients follow, names another installation."""
-    if is_among(command, shell_selection.READ_ONLY_COMMANDS) and not is_among(command, _ACCESS_COMMANDS):
-        return
     from keystead.client.local_host import find_other_endpoint
 
     if url := find_other_endpoint(data):
-        remedy = "add --iam" if is_among(command, IAM_COMMANDS) else "run this on its host"
+        remedy = "add --iam" if command.place is Place.IAM else "run this on its host"
         _refuse_ambiguous_change(command, data, f"your AWS configuration names {url}", f"that one, {remedy}")
 
 
-def _refuse_ambiguous_change(command: str, data: Path, reason: str, alternative: str) -> None:
+def _refuse_ambiguous_change(command: Command, data: Path, reason: str, alternative: str) -> None:
     """Raise UsageError, or for a command that changes nothing, say which installation answers."""
-    if is_among(command, shell_selection.READ_ONLY_COMMANDS):
+    if not command.changes_installation:
         print_message(f"warning: this acts on {data.absolute()}, but {reason}", f"for {alternative}")
         return
     raise UsageError(

@@ -8,11 +8,10 @@ import os
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
-from keystead.cli.ignored_options import Level, parse_levels
+from keystead.cli.command_line import CommandLine, Level
 from keystead.errors import UsageError
-from keystead.host.advice import is_among
 
 OUTPUTS: Final[Mapping[str, tuple[str, ...]]] = {
     "": ("--output", "--output-dir"),
@@ -53,12 +52,9 @@ def is_remote_name(path: str) -> bool:
     return ":" in path.partition("/")[0] and not _TIME_OF_DAY_PATTERN.match(path)
 
 
-def refuse_misleading_outputs(root: Any, arguments: Sequence[str]) -> None:  # noqa: ANN401 - typer keeps the type private
+def refuse_misleading_outputs(line: CommandLine) -> None:
     """Raise UsageError for an output that would not go where its name says."""
-    levels = list(parse_levels(root, arguments))
-    if any("--help" in option.opts for level in levels for option in level.typed):
-        return
-    for level in levels:
+    for level in line.levels:
         for name, path in _list_new_paths(level):
             # The value is not repeated, because a URL may contain a password.
             if is_remote_name(path):
@@ -79,13 +75,13 @@ def _list_new_paths(level: Level) -> Iterator[tuple[str, str]]:
     created_once = select_names(CREATED_ONCE, level.path)
     written = created_once | select_names(OUTPUTS, level.path)
     for option in level.command.params:
-        name, value = option.opts[0], level.values.get(option.name)
+        name, paths = option.opts[0], level.values.get(option.opts[0], ())
         if name not in written:
             continue
         label = name if name.startswith("-") else name.upper()
-        if not isinstance(value, str | list) and option.envvar:
-            label, value = option.envvar, os.environ.get(option.envvar)
-        for path in value if isinstance(value, list) else [value] if isinstance(value, str) else []:
+        if not paths and option.envvar and option.envvar in os.environ:
+            label, paths = option.envvar, [os.environ[option.envvar]]
+        for path in paths:
             is_accepted_url = "URL" in (option.metavar or "") and "://" in path  # the command checks its scheme
             if not is_accepted_url and not (name in created_once and os.path.lexists(path)):
                 yield label, path
@@ -93,5 +89,5 @@ def _list_new_paths(level: Level) -> Iterator[tuple[str, str]]:
 
 def select_names(table: Mapping[str, tuple[str, ...]], path: Sequence[str]) -> set[str]:
     """Return the options and arguments that one of the tables lists for a command."""
-    command = " ".join(path)
-    return {name for group, names in table.items() if not group or is_among(command, (group,)) for name in names}
+    groups = (" ".join(path[:length]) for length in range(len(path) + 1))
+    return {name for group in groups for name in table.get(group, ())}

@@ -1,50 +1,26 @@
-"""The command line on macOS and Windows, where only the client commands run."""
+"""Stops the commands that need Linux on macOS and Windows."""
 
-import sys
-from collections.abc import Sequence
-from typing import Final
-
-from keystead.cli.app import build_cli, run_cli
-from keystead.cli.selection import split_cluster_options
-from keystead.host.advice import IAM_COMMANDS
-from keystead.host.terminal import ExitStatus, print_message, use_utf8_and_line_feeds
-
-CLIENT_COMMANDS: Final = (
-    *("key", "encrypt", "decrypt", "reencrypt", "inspect", "sign", "verify", "login", "console"),
-    *("access import", "shred verify", "client-model", "help", "version"),
-)
-_HELP_OPTIONS: Final = frozenset(("-h", "--help"))
+from keystead.cli.command_line import CommandLine
+from keystead.errors import UsageError
+from keystead.host.commands.row import Place
+from keystead.host.commands.table import COMMANDS
 
 
-def run_client_cli(arguments: list[str]) -> int:
-    """Run a command unless it needs Linux, and return its exit status."""
-    if sys.platform == "win32":
-        use_utf8_and_line_feeds()
-    words = [argument for argument in arguments if argument != "--"]
-    command = "--namespace" if split_cluster_options(words)[0] else _find_server_command(words)
-    if command in IAM_COMMANDS and "--iam" in words:
-        return run_cli(arguments)
-    if command:
-        advice = f"run it on the Keystead host; this computer can run: {', '.join(CLIENT_COMMANDS)}"
-        if command in IAM_COMMANDS:
-            advice = "run it on the Keystead host, or add --iam; see docs/how-to/manage-access-remotely.md"
-        print_message(f"keystead {command} needs Linux", advice)
-        return ExitStatus.USAGE
-    return run_cli(arguments)
+def require_portable(line: CommandLine, *, has_cluster: bool) -> None:
+    """Raise UsageError if the command line needs Linux."""
+    row = line.row
+    if has_cluster:
+        raise UsageError("keystead --namespace needs Linux", _advise_host())
+    if row is None or row.is_portable or line.has("--iam"):
+        return
+    if row.place is Place.IAM:
+        advice = "run it on the Keystead host, or add --iam; see docs/how-to/manage-access-remotely.md"
+        raise UsageError(f"keystead {row.name} needs Linux", advice)
+    raise UsageError(f"keystead {row.name} needs Linux", _advise_host())
 
 
-def _find_server_command(arguments: Sequence[str]) -> str:
-    """Return the name of the server command that the arguments would run; empty if there is none."""
-    if not arguments or _HELP_OPTIONS.intersection(arguments):
-        return ""
-    if arguments[0] in CLIENT_COMMANDS or " ".join(arguments[:2]) in CLIENT_COMMANDS:
-        return ""
-    command = build_cli(arguments[0]).commands.get(arguments[0])
-    if command is None:  # the parser reports it
-        return ""
-    subcommands = getattr(command, "commands", None)
-    if subcommands is None:
-        return arguments[0]
-    if len(arguments) == 1 and command.no_args_is_help:
-        return ""
-    return " ".join([arguments[0], *(word for word in arguments[1:2] if word in subcommands)])
+def _advise_host() -> str:
+    portable = dict.fromkeys(
+        "key" if name.startswith("key ") else name for name, row in COMMANDS.items() if row.is_portable
+    )
+    return f"run it on the Keystead host; this computer can run: {', '.join(portable)}"

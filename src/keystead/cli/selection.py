@@ -2,14 +2,14 @@
 
 import os
 import sys
-from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from keystead.cli import shell_selection
-from keystead.cli.ignored_options import parse_levels
-from keystead.errors import OperatorError, UsageError
-from keystead.host.advice import HOST_COMMANDS_WITH_DATA, Selection, is_among
+from keystead.cli.command_line import CommandLine
+from keystead.errors import OperatorError
+from keystead.host.advice import Selection
+from keystead.host.commands.row import Accepts, Command, Place, Regions
 from keystead.host.config import production
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
 from keystead.host.data_directory import (
@@ -24,123 +24,65 @@ from keystead.host.directory_stamp import has_valid_stamp
 from keystead.host.layout import ComposeLayout, KubernetesLayout, Layout, SystemdLayout
 
 _STATE_BELOW_ROOT: Final = Path(*STATE_DIRECTORY.parts[1:])
-_COMMANDS_FOR_CLONES: Final = (
-    *("console", "decrypt", "encrypt", "inspect", "key", "login", "reencrypt", "sign", "verify"),
-    *("access import", "client-model", "env", "health", "help", "identify", "operator", "version"),
-    *("audit show", "backup keygen", "backup verify", "domain history", "domain show", "host fingerprints"),
-    *("restore", "serve", "take-over", "up", "upgrade host"),
-)
-"""These are ordinary clients, read only local files, or deal with a clone themselves."""
-_COMMANDS_FOR_OLD_DATA: Final = (
-    *shell_selection.READ_ONLY_COMMANDS,
-    *("init", "join", "kmip create-key", "objects check-store", "objects decrypt", "objects rewrap", "recovery offer"),
-    "upgrade",
-)
-"""Like the commands for clones, these store nothing that has a format level, or prepare the migration."""
-_COMMANDS_FOR_ALL_REGIONS: Final = (
-    *("backup", "backup continuous", "backup drill", "backup list", "backup now", "backup setup"),
-    *("backup recipient add", "backup recipient remove", "backup recipient replace"),
-    *("host replace-keys", "repository confirm-clock", "shred finish", "take-over"),
-)
-_OPTIONS_FOR_ALL_REGIONS: Final = {"audit show": "--access-key", "status": "--exposed-at"}
-"""With its option, each of these commands covers all regions of a host too."""
 
 
-def split_cluster_options(arguments: Sequence[str]) -> tuple[dict[str, str], list[str]]:
-    """Return the options in front of a command that select a Kubernetes namespace, and the other arguments.
-
-    Raises UsageError if they name two.
-    """
-    options: dict[str, str] = {}
-    remaining = list(arguments)
-    while remaining and remaining[0].partition("=")[0] in {"--namespace", "--context"}:
-        name, sign, value = remaining.pop(0).partition("=")
-        value = value if sign or not remaining else remaining.pop(0)
-        if options.setdefault(name, value) != value:
-            raise UsageError(f"nothing was done, because {name} was given twice", "keep only one of them")
-    return options, remaining
-
-
-def read_selection(root: Any, arguments: Sequence[str]) -> Selection:  # noqa: ANN401 - typer keeps the type private
-    """Return the selection of a command line. The parser reports invalid ones later.
+def read_selection(line: CommandLine) -> Selection:
+    """Return the selection of a command line. Typer reports invalid ones later.
 
     Raises UsageError if the command would change the production host against the shell's selection.
     """
-    path, options = _read_options(root, arguments)
-    if options.get("--iam"):
-        return _select_identity_service(options)
-    named = options.get("--data") or os.environ.get("KEYSTEAD_DATA")
+    row = line.row
+    if row is None:
+        return Selection()
+    if line.has("--iam"):
+        iam_options = ("--iam", *_list_options(line, "--profile", "--ca-bundle"))
+        return Selection(client_options=_list_options(line, "--profile", "--region"), iam_options=iam_options)
+    return _build_selection(line, row, _choose_data_directory(line, row))
+
+
+def _choose_data_directory(line: CommandLine, row: Command) -> Path | None:
+    """Return the directory that advice has to name; None if commands find it by themselves."""
+    named = line.get("--data") or os.environ.get("KEYSTEAD_DATA")
     data = Path(named) if named else None
-    is_for_production = "host" in path and "--data" not in options
-    if is_for_production and path[1:] and not options.get("--root") and not {"-h", "--help"} & {*arguments}:
-        shell_selection.check_host_command(" ".join(path))
-    if "--root" in options or is_for_production:
-        data = _select_production_host(options.get("--root"), data or shell_selection.read_shell_selection())
-    elif data is None and path == ("restore",) and shell_selection.read_shell_selection():
-        data = DEFAULT_DATA_DIRECTORY  # advice without it would follow the shell
-    elif data is None and "--data" in options and "--profile" not in options:
-        data = _follow_shell(path, options)
-    elif path == ("restore",) and data is not None and data.absolute() == STATE_DIRECTORY / INSTALL_STAGING_DIRECTORY:
-        data = STATE_DIRECTORY  # where "keystead init" will move it
-    return _build_selection(options, data)
+    if row.is_for_production:
+        if row.name not in {"init", "join"} and not line.has("--root"):
+            shell_selection.check_host_command(row)
+        data = _select_production_host(line.get("--root"), data or shell_selection.read_shell_selection())
+    elif row.name == "restore":
+        if data is None and shell_selection.read_shell_selection():
+            data = DEFAULT_DATA_DIRECTORY  # advice without it would follow the shell
+        elif data is not None and data.absolute() == STATE_DIRECTORY / INSTALL_STAGING_DIRECTORY:
+            data = STATE_DIRECTORY  # where "keystead init" will move it
+    elif data is None and "--data" in line.options and row.place is not Place.CLIENT:
+        if row.regions is Regions.SHARED and "--region" in line.options and not line.has("--region"):
+            shell_selection.warn_about_further_region(row, names_keys=line.has("--key"))
+        data = shell_selection.find_redirection(row)
+    return data
 
 
-def check_installation(root: Any, arguments: Sequence[str], selection: Selection) -> None:  # noqa: ANN401 - as above
+def check_installation(line: CommandLine, selection: Selection) -> None:
     """Raise OperatorError if the command may reach the original from a clone, or change data that is not migrated."""
-    path, options = _read_options(root, arguments)
-    command = " ".join(path)
-    is_exempt = options.get("--iam") or {"-h", "--help", "--take-over"} & {*arguments}
-    if is_exempt or not command or is_among(command, _COMMANDS_FOR_CLONES):
-        return
-    if sys.platform != "linux":  # no host runs here, and the checks need Linux
+    row = line.row
+    if row is None or row.accepts is Accepts.ANY_DATA or line.has("--iam") or line.has("--take-over"):
         return
     from keystead.admin.common import clone_checks, old_data
 
-    is_for_production = path[0] in {"host", "init", "join"} and not is_among(command, HOST_COMMANDS_WITH_DATA)
-    default = STATE_DIRECTORY if is_for_production else shell_selection.choose_default_directory()
-    clone_checks.check_command(command, selection.data or default)
-    if not is_among(command, _COMMANDS_FOR_OLD_DATA):
-        old_data.require_migrated(command, selection.data or default)
+    data = selection.data or (STATE_DIRECTORY if row.is_for_production else shell_selection.choose_default_directory())
+    clone_checks.check_command(row, data)
+    if row.accepts is not Accepts.OLD_DATA:
+        old_data.require_migrated(row.name, data)
 
 
-def list_skipped_regions(root: Any, arguments: Sequence[str], selection: Selection) -> list[MissingRegion]:  # noqa: ANN401
+def list_skipped_regions(line: CommandLine, selection: Selection) -> list[MissingRegion]:
     """Return the missing regions of the selected host, if the command is meant to cover all of its regions."""
-    path, options = _read_options(root, arguments)
-    command = " ".join(path)
-    is_for_all = command in _COMMANDS_FOR_ALL_REGIONS or options.get(_OPTIONS_FOR_ALL_REGIONS.get(command, ""))
-    if not is_for_all or {"-h", "--help"} & {*arguments}:
+    regions = line.row.regions if line.row else Regions.ONE
+    is_requested = regions is Regions.ON_REQUEST and (line.has("--access-key") or line.has("--exposed-at"))
+    if regions is not Regions.ALL and not is_requested:
         return []
     try:
         return DataDirectory(selection.data or shell_selection.choose_default_directory()).list_missing_regions()
     except OSError, OperatorError:  # a command that needs this directory has reported that
         return []
-
-
-def _read_options(root: Any, arguments: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:  # noqa: ANN401
-    """Return the words of the command, and the value of each option that it takes."""
-    options: dict[str, str] = {}
-    path: tuple[str, ...] = ()
-    for level in parse_levels(root, arguments):
-        path = level.path
-        for option in level.command.params:
-            value = level.values.get(option.name)
-            options[option.opts[0]] = value if isinstance(value, str) else ""
-        if level.values.get("iam"):
-            options["--iam"] = "true"
-    if options.get("--iam") == "":  # without it, the command is no client
-        del options["--profile"]
-    return path, options
-
-
-def _select_identity_service(options: Mapping[str, str]) -> Selection:
-    iam_options = ("--iam", *_list_options(options, "--profile", "--ca-bundle"))
-    return Selection(client_options=_list_options(options, "--profile", "--region"), iam_options=iam_options)
-
-
-def _follow_shell(path: Sequence[str], options: Mapping[str, str]) -> Path | None:
-    if path[0] in {"access", "policy"} and options.get("--region") == "":
-        shell_selection.warn_about_further_region(" ".join(path))
-    return shell_selection.find_redirection(" ".join(path))
 
 
 def _select_production_host(root: str | None, named: Path | None) -> Path | None:
@@ -150,25 +92,30 @@ def _select_production_host(root: str | None, named: Path | None) -> Path | None
     return None
 
 
-def _build_selection(options: Mapping[str, str], data: Path | None) -> Selection:
+def _build_selection(line: CommandLine, row: Command, data: Path | None) -> Selection:
     main = None if data is None else find_main_data_directory(data)
-    client = dict(options)
-    region = options.get("--region")
-    if "--profile" in options:
-        region = region or os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION")
+    region = line.get("--region")
+    client_options: tuple[str, ...]
+    if "--profile" in line.options and row.place is not Place.IAM:  # which is a client only with --iam
+        region = region or os.environ.get("AWS_REGION") or os.environ.get("AWS_DEFAULT_REGION") or ""
+        client_options = _list_options(line, "--profile", "--region", "--data")
     elif data is not None and main is not None:
         # Clients reach every region through the first one, and a production host only through their profile.
-        client["--data"] = str(main) if os.path.lexists(main / CREDENTIALS_FILE) else ""
-        client["--region"] = region or ("" if data == main else data.absolute().name)
-    documents = _list_options(options, "--domain-directory", "--domain")
+        client_region = region or ("" if data == main else data.absolute().name)
+        client_options = ("--region", client_region) if client_region else ()
+        client_options += ("--data", str(main)) if os.path.lexists(main / CREDENTIALS_FILE) else ()
+    else:
+        client_options = _list_options(line, "--region")
     return Selection(
         data=_find_region_directory(main, region) or data,
         main_data=main,
         root=_find_root(data),
-        client_options=_list_options(client, "--profile", "--region", "--data"),
-        document_options=documents if "--domain-directory" in documents else (),
+        client_options=client_options,
+        document_options=_list_options(line, "--domain-directory", "--domain")
+        if line.get("--domain-directory")
+        else (),
         layout=detect_layout(main or shell_selection.choose_default_directory()),
-        command_options=tuple(options),
+        command_options=tuple(line.options),
     )
 
 
@@ -210,5 +157,5 @@ def _find_root(data: Path | None) -> Path:
     return data.parents[depth - 1]
 
 
-def _list_options(options: Mapping[str, str], *names: str) -> tuple[str, ...]:
-    return tuple(word for name in names if options.get(name) for word in (name, options[name]))
+def _list_options(line: CommandLine, *names: str) -> tuple[str, ...]:
+    return tuple(word for name in names if line.get(name) for word in (name, line.get(name)))

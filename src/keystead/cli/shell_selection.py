@@ -6,29 +6,14 @@ A selection is easily forgotten, so no command changes anything while the user m
 import os
 import shlex
 from pathlib import Path
-from typing import Final
 
 from keystead.errors import UsageError
-from keystead.host.advice import (
-    COMMANDS_FOR_ALL_REGIONS,
-    format_repetition,
-    get_arguments,
-    is_among,
-    is_cluster_selected,
-)
+from keystead.host.advice import format_repetition, is_cluster_selected
+from keystead.host.commands.row import Command, Regions
 from keystead.host.config.production import STATE_DIRECTORY
 from keystead.host.data_directory import INSTALLATION_FILE, find_main_data_directory
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY, SHELL_DATA_VARIABLE
 from keystead.host.terminal import print_message
-
-READ_ONLY_COMMANDS: Final = (
-    *("access list", "access who", "audit show", "audit verify", "backup list", "domain history", "domain show"),
-    *("domain status", "host fingerprints", "kmip list-clients", "operator gather", "operator show", "policy explain"),
-    *("principal check", "principal issuer list", "principal list", "principal show", "repository losses"),
-    *("operator sign", "rotation status", "shred verify", "status", "upgrade status", "usage"),
-    *("backup verify", "env", "shred receipt"),
-)
-"""Every other command counts as a change."""
 
 
 def read_shell_selection() -> Path | None:
@@ -39,19 +24,19 @@ def read_shell_selection() -> Path | None:
     return Path(selected)
 
 
-def find_redirection(command: str) -> Path | None:
+def find_redirection(command: Command) -> Path | None:
     """Return the selected data directory, if a command without ``--data`` uses it instead of its default."""
     selected, default = read_shell_selection(), choose_default_directory()
-    if selected is None or command in {"up", "init", "join", "restore"}:
+    if selected is None or command.name in {"up", "restore"}:  # these create an installation
         return None
-    if command == "env":  # this is how a shell selects another one
+    if command.name == "env":  # this is how a shell selects another one
         return None if _has_installation(default) else selected
-    if is_among(command, (*COMMANDS_FOR_ALL_REGIONS, "policy")):
+    if command.regions is Regions.SHARED:
         selected = find_main_data_directory(selected)
     return None if _is_same(selected, default) else selected
 
 
-def check_redirection(command: str, selected: Path) -> None:
+def check_redirection(command: Command, selected: Path) -> None:
     """Raise UsageError for a change while the default is another installation, and announce other surprises."""
     default = choose_default_directory()
     if _is_ambiguous_change(command, selected, default):
@@ -63,23 +48,22 @@ def check_redirection(command: str, selected: Path) -> None:
         print_message(f"using {selected}, which this shell has selected; to end that, run: unset {SHELL_DATA_VARIABLE}")
 
 
-def check_host_command(command: str) -> None:
+def check_host_command(command: Command) -> None:
     """Raise UsageError if a command would change the production host while another installation is selected."""
     selected = read_shell_selection()
     if selected is not None and _is_ambiguous_change(command, selected, STATE_DIRECTORY):
         raise UsageError(
-            f"this shell has selected {selected}, but '{command}' acts on the production host, so nothing was changed",
+            f"this shell has selected {selected}, but '{command.name}' acts on the production host, "
+            "so nothing was changed",
             f"if you mean the production host, first run: unset {SHELL_DATA_VARIABLE}",
         )
 
 
-def warn_about_further_region(command: str) -> None:
+def warn_about_further_region(command: Command, *, names_keys: bool) -> None:
     """Say that a command for all regions does not look up key names in the selected one; raises UsageError."""
     selected = read_shell_selection()
     if selected is not None and selected != find_main_data_directory(selected):
-        if command in {"access grant", "access revoke"} and "--key" in {
-            word.partition("=")[0] for word in get_arguments()
-        }:
+        if command.changes_installation and names_keys:
             raise UsageError(
                 f"nothing was changed, because this shell has selected {selected.name}, which is not the first region",
                 f"name the region of the keys; for that one, run: {format_repetition('--region', selected.name)}",
@@ -87,10 +71,9 @@ def warn_about_further_region(command: str) -> None:
         print_message(f"warning: for keys in {selected.name}, this command needs --region {selected.name}")
 
 
-def _is_ambiguous_change(command: str, selected: Path, other: Path) -> bool:
-    if is_among(command, READ_ONLY_COMMANDS):
-        return False
-    return _has_installation(other) and not _is_same(find_main_data_directory(selected), other)
+def _is_ambiguous_change(command: Command, selected: Path, other: Path) -> bool:
+    is_other = _has_installation(other) and not _is_same(find_main_data_directory(selected), other)
+    return command.changes_installation and is_other
 
 
 def choose_default_directory() -> Path:

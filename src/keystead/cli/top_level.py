@@ -39,8 +39,8 @@ from keystead.cli import (
     upgrade,
 )
 from keystead.cli.connection_options import add_connection_options
-from keystead.cli.help_layout import RootGroup
 from keystead.cli.options import (
+    RARE_OPTIONS,
     DataOption,
     JsonOption,
     is_data_directory_named,
@@ -53,7 +53,6 @@ from keystead.output.result import Result
 
 app = typer.Typer(
     name="keystead",
-    cls=RootGroup,
     help="A self-hosted key management service that implements the AWS KMS protocol.",
     no_args_is_help=True,
     pretty_exceptions_enable=False,
@@ -162,20 +161,21 @@ def show_host_status(
         str | None,
         typer.Option(
             metavar="TIME",
+            rich_help_panel=RARE_OPTIONS,
             help="Instead, list the secrets in use that an intruder knows whose access ended then: 2027-01-31T12:00Z.",
         ),
     ] = None,
     not_exposed: host_keys.NotExposedOption = None,
     backup_keys: host_keys.BackupKeysOption = None,
     as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Show whether keys can be used, and what needs attention.
 
     Exits with 0 if keys can be used. The backups that it shows never contain the audit trails.
     With --exposed-at, exits with 6 while it finds a secret to replace. See docs/how-to/incidents.md.
-    """
-    from keystead.output.printing import print_result
 
+    Example: keystead status --check
+    """
     if exposed_at is None and (not_exposed or backup_keys):
         raise UsageError("--not-exposed and --backup-keys need --exposed-at", "add --exposed-at TIME")
     if exposed_at is not None:
@@ -183,11 +183,10 @@ def show_host_status(
 
         if check:
             raise UsageError("--check and --exposed-at ask different questions", "run the command once for each")
-        result = check_exposure(data, Question(exposed_at, not_exposed or [], backup_keys), as_json=as_json)
-        raise typer.Exit(print_result(result, as_json=as_json))
+        return check_exposure(data, Question(exposed_at, not_exposed or [], backup_keys), as_json=as_json)
     from keystead.admin.status.host_status import check_status
 
-    raise typer.Exit(print_result(check_status(data, check=check), as_json=as_json))
+    return check_status(data, check=check)
 
 
 @app.command("health")
@@ -199,17 +198,15 @@ def check_health(
         bool,
         typer.Option("--newest-domain", help="Link only: also check that its modules have the newest domain version."),
     ] = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Check one service. Exits with 0 if it is healthy, 6 if it is not ready, and 4 if it does not respond.
 
     The configuration files are in keystead-data/run, or in /etc/keystead on a production host.
     To check a whole installation, use keystead status.
     """
     from keystead.admin.common.health import probe_service
-    from keystead.output.printing import print_result
 
-    raise typer.Exit(print_result(probe_service(config, live=live, newest_domain=newest_domain), as_json=as_json))
+    return probe_service(config, live=live, newest_domain=newest_domain)
 
 
 @app.command("identify")

@@ -14,41 +14,14 @@ from typing import Final
 import msgspec
 
 from keystead.errors import NotFoundError
-from keystead.host.commands.table import find_command
+from keystead.host.commands.row import Command, Kubernetes, Place, Regions
+from keystead.host.commands.table import find_command, find_command_or_group
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.layout import KubernetesLayout, Layout, UpLayout
 
 LOST_HOSTS_DOCS_PATH: Final = "docs/how-to/lost-hosts.md"
 SHARING_WITHOUT_SSH: Final = "without SSH, see docs/how-to/join-hosts.md#share-the-settings"
 
-# Which options a command takes, by its first words. A test compares these lists with the parser.
-_COMMANDS_WITHOUT_INSTALLATION: Final = (
-    *("access import", "backup keygen", "backup verify", "client-model", "health", "help", "host emergency"),
-    *("host grow", "identify", "join", "kmip add-to-kubernetes", "login", "operator keygen"),
-    *("host add", "host remove"),
-    *("objects check-store", "objects decrypt", "objects rewrap", "serve", "upgrade host", "version"),
-)
-_CLIENT_COMMANDS: Final = (
-    *("console", "decrypt", "encrypt", "inspect", "key", "kmip create-key", "reencrypt", "sign", "verify"),
-)
-IAM_COMMANDS: Final = ("access grant", "access issue", "access list", "access retire", "access revoke")
-_CLUSTER_COMMANDS: Final = ("host admit",)
-_COMMANDS_THAT_SIGN: Final = (
-    *("rotation abort", "rotation begin", "rotation pause", "rotation resume", "rotation throttle"),
-    *("rotation waive-backup", "shred finish"),
-)
-"""Their default is a key in the data directory, which a cluster never has."""
-_HOST_COMMANDS: Final = ("host", "init")
-HOST_COMMANDS_WITH_DATA: Final = ("host replace-keys",)
-"""Unlike the others of their group, these also work under ``keystead up``."""
-COMMANDS_FOR_ALL_REGIONS: Final = (
-    *("access", "env", "kmip", "objects repair", "principal", "signer", "up"),
-    *HOST_COMMANDS_WITH_DATA,
-)
-_COMMANDS_THAT_READ_DOCUMENTS: Final = (
-    *("audit verify", "domain history", "domain request", "domain show", "operator gather", "operator show"),
-    *("operator sign", "recovery attest", "recovery make", "recovery offer", "shred verify"),
-)
 _COMMAND_WITH_LEADING_OPTIONS: Final = ("domain", "request")
 """This command takes its options before its subcommand."""
 _NEEDS_HOST_ADVICE: Final = (
@@ -152,23 +125,20 @@ def format_command(*words: object, data: Path | None = None, root: Path | None =
 
     It acts on the selected installation, unless ``data`` or ``root`` names another one.
     """
-    command = " ".join(map(str, words))
+    row = find_command_or_group(words)
     selection = _SELECTION.get(Selection())
     options: Sequence[object]
     if is_cluster_selected():
-        options = ("--key", "FILE") if is_among(command, _COMMANDS_THAT_SIGN) and "--key" not in words else ()
-    elif selection.iam_options and is_among(command, IAM_COMMANDS):
-        options = selection.iam_options
+        options = ("--key", "FILE") if row.place is Place.OPERATOR and "--key" not in words else ()
     else:
-        options = _choose_options(command, selection, data, root)
+        options = _choose_options(row, selection, data, root)
     index = len(_COMMAND_WITH_LEADING_OPTIONS)
     if words[:index] != _COMMAND_WITH_LEADING_OPTIONS:
         index = len(words)
     arguments = (*words[:index], *options, *words[index:])
-    is_outside_container = is_among(command, ("operator sign",)) and not is_cluster_selected()  # it needs a private key
-    if is_outside_container or is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLIENT_COMMANDS, "init", "up")):
+    if row.kubernetes is Kubernetes.NO_CLUSTER:
         return format_remote_command(*arguments)
-    return f"{get_layout().format_program()} {shlex.join(map(str, arguments))}"
+    return format_arguments(list(map(str, arguments)))
 
 
 def get_arguments() -> tuple[str, ...]:
@@ -229,23 +199,20 @@ def complete_commands(text: str) -> str:
     return _MARKED_COMMAND_PATTERN.sub(complete, text)
 
 
-def _choose_options(command: str, selection: Selection, data: Path | None, root: Path | None) -> Sequence[object]:
-    if is_among(command, (*_COMMANDS_WITHOUT_INSTALLATION, *_CLUSTER_COMMANDS)):
-        return ()
-    if is_among(command, _CLIENT_COMMANDS):
-        return selection.client_options
-    if is_among(command, _HOST_COMMANDS) and not is_among(command, HOST_COMMANDS_WITH_DATA):
-        root = root or selection.root
-        return () if root == Path("/") else ("--root", root)
-    if data is None and selection.document_options and is_among(command, _COMMANDS_THAT_READ_DOCUMENTS):
-        return selection.document_options
-    selected = selection.main_data if is_among(command, COMMANDS_FOR_ALL_REGIONS) else selection.data
+def _choose_options(row: Command, selection: Selection, data: Path | None, root: Path | None) -> Sequence[object]:
+    match row.place:
+        case Place.ANY_COMPUTER | Place.ANY_LINUX | Place.MACHINE:
+            return ()
+        case Place.CLIENT:
+            return selection.client_options
+        case Place.PRODUCTION:
+            root = root or selection.root
+            return () if root == Path("/") else ("--root", root)
+        case Place.IAM if selection.iam_options:
+            return selection.iam_options
+        case Place.DOCUMENTS | Place.PORTABLE_DOCUMENTS if data is None and selection.document_options:
+            return selection.document_options
+    selected = selection.main_data if row.regions is Regions.SHARED else selection.data
     # A user who has named the default directory may have to, for example because $KEYSTEAD_DATA names another one.
-    if selected is None and data in {None, DEFAULT_DATA_DIRECTORY}:
-        return ()
-    return ("--data", data or selected)
-
-
-def is_among(command: str, beginnings: Sequence[str]) -> bool:
-    """Return whether a command begins with the words of one of these."""
-    return any(f"{command} ".startswith(f"{beginning} ") for beginning in beginnings)
+    is_default = selected is None and data in {None, DEFAULT_DATA_DIRECTORY}
+    return () if is_default else ("--data", data or selected)

@@ -13,6 +13,7 @@ import os
 import select
 import shlex
 import sys
+from collections import deque
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager, redirect_stdout, suppress
 from pathlib import Path
@@ -36,17 +37,23 @@ _STDERR_DESCRIPTOR: Final = 2
 _TERMINAL_DEVICE_PATH: Final = Path("CONOUT$" if sys.platform == "win32" else "/dev/tty")
 _MAX_PIPE_MESSAGE_BYTES: Final = 4096
 """A pipe accepts at least this many bytes atomically (pipe(7))."""
+_messages_since_question: Final[deque[str]] = deque(maxlen=1000)
+"""A question refers to these, so it repeats them if they went to a file."""
 
 
 def print_message(line: str, *details: str) -> None:
     """Write a message to standard error."""
-    sys.stderr.write(_format_message(line, *details))
-    sys.stderr.flush()
+    _write_message(_format_message(line, *details))
 
 
 def print_message_line(line: str) -> None:
     """Write a line of another process's message to standard error."""
-    sys.stderr.write(_format_lines((line,)))
+    _write_message(_format_lines((line,)))
+
+
+def _write_message(text: str) -> None:
+    _messages_since_question.append(text)
+    sys.stderr.write(text)
     sys.stderr.flush()
 
 
@@ -126,14 +133,24 @@ def confirm(question: str) -> bool:
     if not sys.stdin.isatty():
         return False
     while True:
-        sys.stderr.write(f"{escape_unprintable(question)}{CONFIRMATION_PROMPT}")
-        sys.stderr.flush()
+        _show_prompt(f"{escape_unprintable(question)}{CONFIRMATION_PROMPT}")
         answer = sys.stdin.readline().strip()
         if answer == "yes":
             return True
         # Ask again after a hasty y, because callers report a no as a finding, such as fingerprints that differ.
         if answer.lower() not in {"y", "yes"}:
             return False
+
+
+def _show_prompt(prompt: str) -> None:
+    """Write to standard error. If that is redirected, also write to the terminal, with the messages that it missed."""
+    sys.stderr.write(prompt)
+    sys.stderr.flush()
+    if not sys.stderr.isatty():
+        with suppress(OSError):  # in a pod, the operator's computer asks
+            device = _TERMINAL_DEVICE_PATH if sys.platform == "win32" else Path(os.ttyname(sys.stdin.fileno()))
+            device.write_text("".join((*_messages_since_question, prompt)))
+    _messages_since_question.clear()
 
 
 def try_print_message(line: str, *details: str) -> None:

@@ -13,9 +13,9 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from keystead.admin.domain.shred_receipts import build_statement
-from keystead.cli.app import build_cli, run_cli
-from keystead.cli.platforms import CLIENT_COMMANDS, run_client_cli
+from keystead.cli.app import run_cli
 from keystead.core.keys.erasure_text import Claims
+from keystead.host.commands.table import COMMANDS
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.console_data import OWNER_PRIVATE_KEY, encode_owner_public_key
 from tests.acceptance.probes import wait_until
@@ -179,12 +179,11 @@ def test_a_laptop_runs_no_service_and_uses_no_data_directory(laptop: Laptop, ser
 
 
 def test_every_server_command_says_that_it_needs_linux(capsys: pytest.CaptureFixture[str]) -> None:
-    for name, command in build_cli().commands.items():
-        for words in [[name, subcommand] for subcommand in getattr(command, "commands", ())] or [[name]]:
-            if name not in CLIENT_COMMANDS and " ".join(words) not in CLIENT_COMMANDS:
-                assert run_client_cli(words) == ExitStatus.USAGE
-                assert f"keystead {' '.join(words)} needs Linux" in capsys.readouterr().err
-    assert run_client_cli(["up", "--help"]) == ExitStatus.DONE
+    for row in COMMANDS.values():
+        if not row.is_portable:
+            assert run_cli([*row.name.split(), "--json"], platform="darwin") == ExitStatus.USAGE
+            assert f"keystead {row.name} needs Linux" in capsys.readouterr().err
+    assert run_cli(["up", "--help"], platform="darwin") == ExitStatus.DONE
 
 
 @pytest.mark.soak

@@ -8,6 +8,7 @@ import pytest
 
 from keystead.cli import output_paths
 from keystead.cli.app import build_cli, run_cli
+from keystead.cli.command_line import parse_command_line
 from keystead.cli.output_paths import CREATED_ONCE, OUTPUTS, refuse_misleading_outputs, select_names
 from keystead.errors import UsageError
 from keystead.host.terminal import ExitStatus
@@ -45,7 +46,7 @@ def is_written(path, option) -> bool:
 
 def is_refused(*words: str) -> bool:
     try:
-        refuse_misleading_outputs(COMMANDS, words)
+        refuse_misleading_outputs(parse_command_line(COMMANDS, words))
     except UsageError as error:
         assert "hunter2" not in str(error)  # noqa: PT017 - the caller expects either result
         return True

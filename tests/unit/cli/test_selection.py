@@ -6,6 +6,7 @@ import pytest
 
 from keystead.admin.common import systemd_units
 from keystead.cli import selection
+from keystead.cli.command_line import parse_command_line
 from keystead.host.advice import get_layout, select_installation
 from tests.unit.interfaces.commands import COMMANDS_BY_PATH
 
@@ -32,5 +33,5 @@ def test_the_layout_is_that_of_the_selected_installation(command, files, layout,
     monkeypatch.setattr(selection.os.path, "lexists", lambda path: Path(path) in map(Path, files))
     monkeypatch.setattr(selection.os.path, "ismount", lambda path: path in files)
     monkeypatch.setattr(systemd_units, "are_units_installed", lambda: "units" in files)
-    with select_installation(selection.read_selection(COMMANDS_BY_PATH[()], command.split())):
+    with select_installation(selection.read_selection(parse_command_line(COMMANDS_BY_PATH[()], command.split()))):
         assert get_layout().name == layout

@@ -10,13 +10,13 @@ import pytest
 
 from keystead.cli import options, shell_selection
 from keystead.cli.app import build_cli, run_cli
+from keystead.cli.command_line import parse_command_line
 from keystead.cli.selection import read_selection
 from keystead.errors import UsageError
 from keystead.host.data_directory import DataDirectory
 from keystead.host.directory_stamp import write_stamp
 from keystead.host.endpoint import Endpoint, write_endpoint_file
 from keystead.host.terminal import ExitStatus
-from tests.unit.interfaces.commands import COMMANDS_BY_PATH
 
 
 def install(name):
@@ -43,6 +43,10 @@ def selected(tmp_path, monkeypatch, capsys):
     return data
 
 
+def select(line):
+    return read_selection(parse_command_line(build_cli(line.split()[0]), line.split()))
+
+
 def choose(line):
     """Return the data directory that the parser would give to a command."""
     words = shlex.split(line)
@@ -58,7 +62,7 @@ def choose(line):
 @pytest.mark.parametrize("line", ["status", "env", "access revoke app", "backup now"])
 def test_commands_and_their_advice_follow_the_shell(selected, line):
     assert choose(line) == selected
-    assert read_selection(build_cli(line.split()[0]), line.split()).data == selected
+    assert select(line).data == selected
 
 
 @pytest.mark.parametrize("other", ["keystead-data", "production"])
@@ -76,14 +80,14 @@ def test_a_change_is_refused_while_the_default_is_another_installation(selected,
 def test_the_production_host_is_not_changed_against_the_selection(line):
     install("production")
     with pytest.raises(UsageError, match="unset KEYSTEAD_SHELL_DATA"):
-        read_selection(build_cli(line.split()[0]), line.split())
+        select(line)
 
 
 def test_a_selected_region_leaves_users_in_the_main_directory(selected, monkeypatch, capsys):
     region = selected / "regions" / "eu-west-1"
     monkeypatch.setenv("KEYSTEAD_SHELL_DATA", str(region))
     assert [choose(line) for line in ("rotation begin", "env", "access revoke app")] == [region, region, selected]
-    read_selection(build_cli("access"), ["access", "who", "orders"])
+    select("access who orders")
     assert "--region eu-west-1" in capsys.readouterr().err
     assert run_cli(["access", "grant", "app", "--key", "orders"]) == ExitStatus.USAGE
     assert "keystead access grant app --key orders --region eu-west-1" in capsys.readouterr().err
@@ -104,7 +108,3 @@ def test_env_selects_the_installation_of_the_working_directory(monkeypatch):
     assert choose("env") == here
     monkeypatch.setenv("KEYSTEAD_SHELL_DATA", str(here))
     assert choose("access revoke app") == here
-
-
-def test_every_read_only_command_exists():
-    assert {tuple(name.split()) for name in shell_selection.READ_ONLY_COMMANDS} <= COMMANDS_BY_PATH.keys()

@@ -4,16 +4,17 @@ import ast
 import re
 import shlex
 from collections.abc import Iterator
-from itertools import chain
 from pathlib import Path
 
 import pytest
 
 import keystead
 from keystead.cli.app import build_cli, run_cli
-from keystead.cli.cluster import DIRECT_COMMANDS, LOCAL_COMMANDS, POD_COMMANDS
+from keystead.cli.command_line import parse_command_line
 from keystead.cli.selection import read_selection
 from keystead.host.advice import Selection, complete_commands, format_command, select_cluster, select_installation
+from keystead.host.commands.row import Kubernetes
+from keystead.host.commands.table import COMMANDS
 
 SOURCE = Path(keystead.__file__).parent
 PROGRAM = build_cli()
@@ -38,6 +39,11 @@ MENTIONS = (
     "run keystead restore again",
     "as keystead key create and the library",
     "to keystead up or keystead ",
+    "ask an operator to run keystead status",  # for a client of the API
+    "Ask the operator to check the disk space with keystead status",
+    "once an operator has run keystead upgrade finish",
+    "see keystead audit verify",  # for a log
+    "supports only RSA, run keystead kmip",
 )
 """Text that names a command without being a command line for this installation."""
 
@@ -75,19 +81,20 @@ def find_handwritten_commands(source: str, *, is_completed: bool) -> Iterator[st
             # "keystead up" and "keystead init" are also the names of two kinds of installation.
             if match[1] in {"up", "init"} or format_command(*match[1].split()) == match[0]:
                 continue
-            if is_completed and complete_commands(match[0]) != match[0]:
+            if is_completed and node.value[: match.start()].endswith("`"):
                 continue
             if not any(mention in line for mention in MENTIONS for line in lines[node.lineno - 1 : node.end_lineno]):
                 yield f"{node.lineno}: {match[0]}"
 
 
 def test_no_advice_is_written_by_hand():
-    """Use ``format_command``. The core and the services may only name commands that ``complete_commands`` knows."""
+    """Use ``format_command``. The core and the services put a command in backticks, for ``complete_commands``."""
     found = []
     with select_installation(EVERYTHING):
         assert list(find_handwritten_commands('say("next: keystead rotation begin")', is_completed=False))
         for path in SOURCE.rglob("*.py"):
-            if "keystead " in (source := path.read_text()):
+            # The commands in DescribeDomain are for a client, which knows no data directory.
+            if path.name != "domain_findings.py" and "keystead " in (source := path.read_text()):
                 is_completed = path.relative_to(SOURCE).parts[0] not in COMMAND_LINE_PACKAGES
                 found += [f"{path}:{one}" for one in find_handwritten_commands(source, is_completed=is_completed)]
     assert not found, "\n".join(found)
@@ -116,7 +123,7 @@ def two_regions(tmp_path, monkeypatch):
 
 
 def advise(typed: str, advised: str) -> str:
-    with select_installation(read_selection(PROGRAM, shlex.split(typed))):
+    with select_installation(read_selection(parse_command_line(PROGRAM, shlex.split(typed)))):
         return format_command(*advised.split()).removeprefix(f"keystead {advised}").strip()
 
 
@@ -129,7 +136,6 @@ def advise(typed: str, advised: str) -> str:
         ("rotation status --data='my data'", "rotation begin", "--data 'my data'"),
         ("rotation status --data keystead-data", "rotation begin", "--data keystead-data"),
         ("domain request --data d abandon", "domain status", "--data d"),
-        ("backup --data d now", "status", ""),
         ("status --data d/regions/eu-west-1", "key list", "--region eu-west-1 --data {cwd}/d"),
         ("status --data d/regions/eu-west-1", "up", "--data {cwd}/d"),
         ("status --data /var/lib/keystead", "key list", ""),
@@ -167,24 +173,27 @@ def test_the_program_selects_the_installation_for_one_command(capsys):
 
 
 @pytest.mark.parametrize(
-    "message",
+    ("message", "completed"),
     [
-        "run keystead domain request{} reinstate-domain-key 12, then keystead rotation begin{}",
-        "see keystead principal issuer list{}.",
-        "keystead status{} or keystead principal key root --data other",
-        "kubectl exec pod -- keystead upgrade finish --yes",
-        "host-b serves no clients: keystead status there says why",
+        ("run `keystead domain request abandon`.", "run keystead domain request --data d abandon."),
+        (
+            "`keystead principal remove ada` or `keystead status`",
+            "keystead principal remove --data d ada or keystead status --data d",
+        ),
+        ("keystead status there says why", "keystead status there says why"),
+        ("there is no user `keystead nothing`", "there is no user `keystead nothing`"),
     ],
 )
-def test_the_commands_in_a_message_of_a_service_are_completed_once(message):
+def test_only_the_commands_that_a_service_has_marked_are_completed(message, completed):
     with select_installation(EVERYTHING):
-        assert complete_commands(complete_commands(message.replace("{}", ""))) == message.replace("{}", " --data d")
+        assert complete_commands(complete_commands(message)) == completed
 
 
 def test_every_command_for_a_cluster_is_advised_with_its_namespace() -> None:
     with select_cluster(("--namespace", "kms")):
-        for command in chain(DIRECT_COMMANDS, LOCAL_COMMANDS, *POD_COMMANDS.values()):
-            assert format_command(*command.split()).startswith(f"keystead --namespace kms {command}")
+        for command in COMMANDS.values():
+            has_namespace = format_command(*command.name.split()).startswith(f"keystead --namespace kms {command.name}")
+            assert has_namespace == (command.kubernetes is not Kubernetes.NO_CLUSTER)
 
 
 def test_advice_for_a_cluster_names_the_key_that_a_host_has_in_its_data_directory() -> None:

@@ -79,3 +79,17 @@ def test_messages_go_to_the_terminal_or_else_to_standard_error(
 @pytest.mark.parametrize(("number", "advice"), [(errno.ENOSPC, "the disk is full"), (errno.ENOENT, "that it exists")])
 def test_the_advice_fits_the_file_error(number: int, advice: str) -> None:
     assert advice in convert_os_error(OSError(number, os.strerror(number))).next_step
+
+
+def test_a_question_and_what_it_refers_to_reach_the_terminal_although_the_output_is_redirected(monkeypatch, capsys):
+    screen, device = os.openpty()
+    with os.fdopen(screen, "r+b", buffering=0) as keyboard, os.fdopen(device) as standard_input:
+        monkeypatch.setattr("sys.stdin", standard_input)
+        keyboard.write(b"yes\n")
+        terminal.print_message("orders was used today")
+        assert terminal.confirm("Delete it?")
+        shown = b""
+        while b"Type yes" not in shown:
+            shown += keyboard.read(4096)
+    assert b"orders was used today\r\nDelete it? Type yes: " in shown
+    assert capsys.readouterr().err.endswith("Delete it? Type yes: ")

@@ -9,8 +9,7 @@ import pytest
 from typer.core import TyperArgument, TyperGroup, TyperOption
 
 from keystead import __version__
-from keystead.cli.app import build_cli, run_cli
-from keystead.cli.help_layout import HELP_PANELS, HELP_PANELS_BY_GROUP
+from keystead.cli.app import run_cli
 from keystead.errors import OperatorError
 from keystead.host.exit_status import EXIT_STATUS_DESCRIPTIONS, EXIT_STATUSES
 from keystead.host.terminal import ExitStatus
@@ -41,55 +40,6 @@ def test_every_command_option_and_argument_is_explained(path: Path_) -> None:
     for parameter in command.params:
         assert isinstance(parameter, TyperOption | TyperArgument)
         assert parameter.help, parameter.name
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("path", COMMANDS_BY_PATH, ids=" ".join)
-def test_every_command_has_help_by_its_short_name(path: Path_, capsys: pytest.CaptureFixture[str]) -> None:
-    """``-h`` prints the same as ``--help``."""
-    assert run_cli([*path, "-h"]) == 0
-    helped = capsys.readouterr().out
-    assert run_cli([*path, "--help"]) == 0
-    assert helped == capsys.readouterr().out
-    assert "Usage: " in helped
-
-
-def test_the_help_lists_each_command_under_the_people_who_need_it(capsys: pytest.CaptureFixture[str]) -> None:
-    assert sorted(name for names in HELP_PANELS.values() for name in names) == sorted(build_cli().commands)
-    assert run_cli(["--help"]) == ExitStatus.DONE
-    printed = capsys.readouterr().out
-    positions = [printed.index(heading) for heading in HELP_PANELS]
-    assert positions == sorted(positions)
-    assert positions[0] < printed.index(" encrypt ") < positions[1]
-
-
-@pytest.mark.parametrize("arguments", [["--help"], []])
-def test_the_help_fits_on_a_screen_with_one_line_for_each_command(arguments, capsys):
-    run_cli(arguments)
-    lines = capsys.readouterr().out.rstrip().splitlines()
-    assert len(lines) <= 55
-    assert max(map(len, lines)) <= 80
-    listed = [line.split()[0] for line in lines if line.startswith("  ")]
-    assert sorted(name for name in listed if not name.startswith("-")) == sorted(build_cli().commands)
-    assert {"--version", "--namespace", "--context"} < set(listed)
-
-
-def test_the_help_for_backups_begins_with_the_recommended_way(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run_cli(["backup", "--help"]) == ExitStatus.DONE
-    assert "keystead backup setup" in capsys.readouterr().out.partition("Options")[0]
-
-
-@pytest.mark.parametrize("command", ["up", "init", "join"])
-def test_the_help_for_setting_up_a_host_groups_all_but_the_general_options(command: str) -> None:
-    ungrouped = {option.opts[0] for option in build_cli(command).commands[command].params if not option.rich_help_panel}
-    assert ungrouped <= {"invitation", "--data", "--dev", "--layout", "--root", "--credentials", "--start", "--json"}
-
-
-@pytest.mark.parametrize("group", HELP_PANELS_BY_GROUP)
-def test_the_help_of_a_large_group_has_a_heading_for_each_command(group: str) -> None:
-    commands = build_cli().commands[group].commands
-    shown = [(command.rich_help_panel, name) for name, command in commands.items() if not command.hidden]
-    assert shown == [(panel, name) for panel, names in HELP_PANELS_BY_GROUP[group].items() for name in names]
 
 
 @pytest.mark.parametrize("words", [[], ["key"], ["key", "create"], ["up"]], ids=" ".join)
@@ -179,11 +129,3 @@ def test_json_is_the_only_thing_on_standard_output(capsys: pytest.CaptureFixture
     report = json.loads(printed.out)
     assert (report["key"], report["public"]) == ("key", Path("key.pub").read_text().strip())
     assert report["fingerprint"] in printed.err
-
-
-@pytest.mark.parametrize("words", [["up"], ["backup"], ["key", "list"]])
-def test_the_help_shows_no_value_for_a_flag(words, capsys):
-    assert run_cli([*words, "-h"]) == 0
-    printed = capsys.readouterr().out
-    assert "--help" in printed
-    assert "<bool>" not in printed

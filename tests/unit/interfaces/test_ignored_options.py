@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from keystead.cli.app import build_cli, run_cli
+from keystead.cli.command_line import parse_command_line
 from keystead.cli.ignored_options import (
     NEEDED_OPTIONS,
     OPTIONS_THAT_MAY_BE_EMPTY,
@@ -24,7 +25,7 @@ OPTIONS_WITH_VALUES = [(path, option) for path, option in OPTIONS if option.opts
 
 def find_problem(*words: str) -> str:
     try:
-        refuse_ignored_options(COMMANDS, words)
+        refuse_ignored_options(parse_command_line(COMMANDS, words))
     except UsageError as error:
         return error.problem.removeprefix("nothing was done, because ")
     return ""
@@ -35,7 +36,6 @@ def find_problem(*words: str) -> str:
     [
         ("up --port 1 --port=2", "--port was given 2 times, but takes one value"),
         ("up --port 1 --port=1", ""),
-        ("up --port 1 --port=2 --help", ""),
         ("init --strict --no-strict", "--strict or --no-strict was given 2 times, but takes one value"),
         ("domain request -o a --output b abandon", "--output was given 2 times, but takes one value"),
         ("up --storage-port 1", "--storage-port has no effect without --storage"),

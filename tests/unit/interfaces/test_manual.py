@@ -11,6 +11,7 @@ from keystead.cli.app import run_cli
 from keystead.errors import UsageError
 from keystead.host import manual, terminal
 from keystead.host.terminal import ExitStatus
+from keystead.output.pages import print_page
 
 ROOT = Path(__file__).parents[3]
 
@@ -29,7 +30,7 @@ def test_an_installed_program_prints_every_page_that_its_source_cites(
     assert run_cli(["help", "nowhere.md"]) == ExitStatus.NOT_FOUND
     (advised,) = re.findall(r"list the guides: keystead (.*)", capsys.readouterr().err)
     assert run_cli(shlex.split(advised)) == ExitStatus.DONE
-    assert capsys.readouterr().out == (ROOT / "docs/how-to/README.md").read_text()
+    assert capsys.readouterr().out.strip().startswith("How-to")
 
 
 @pytest.mark.parametrize("name", ["kmip.md", "../../README.md", "/etc/passwd.md", "ls.md"])
@@ -55,7 +56,7 @@ def test_a_warning_of_an_installed_program_says_how_to_read_its_page(show, monke
 
 @pytest.mark.parametrize(
     ("name", "expected"),
-    [("production", "# From nothing to"), ("how-to/upgrade", "# Upgrade and downgrade"), ("upgrade", "Usage:")],
+    [("production", "From nothing to"), ("how-to/upgrade", "Upgrade and downgrade"), ("upgrade", "Usage:")],
 )
 def test_a_page_needs_no_suffix_unless_a_command_has_its_name(
     name: str, expected: str, capsys: pytest.CaptureFixture[str]
@@ -66,10 +67,21 @@ def test_a_page_needs_no_suffix_unless_a_command_has_its_name(
 
 def test_a_page_can_be_named_with_the_section_that_a_message_cites(capsys):
     assert run_cli(["help", "docs/how-to/audit-trail.md#copy-the-audit-files-yourself"]) == ExitStatus.DONE
-    assert "# Copy the audit files yourself" in capsys.readouterr().out
+    assert "Copy the audit files yourself" in capsys.readouterr().out
 
 
 def test_a_relayed_message_gets_no_second_hint(monkeypatch):
     monkeypatch.setattr(manual, "_PACKAGE_DIRECTORY", ROOT)
     (hint,) = manual.list_reading_hints("see docs/how-to/tls.md")
     assert manual.list_reading_hints("host-b: see docs/how-to/tls.md", hint) == []
+
+
+def test_a_page_is_rendered_and_its_commands_can_be_copied(capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "40")
+    command = "keystead up --host 0.0.0.0 --tls-cert server.pem --tls-key server.key"
+    print_page(f"# TLS\n\n<!-- generated -->\n\nSee **[restore](restore.md)**:\n\n```sh\n{command}\n```\n")
+    assert [line.strip() for line in capsys.readouterr().out.splitlines() if line] == [
+        "TLS",
+        "See restore (restore.md):",
+        command,
+    ]

@@ -54,7 +54,7 @@ def list_statement_calls(tree: ast.AST, kinds=ast.Expr) -> list[ast.Call]:
 
 
 def find_dropped_statuses(callback) -> list[str]:
-    """Return the calls whose status does not end the command. Typer also ignores what a command returns."""
+    """Return the calls whose status does not end the command. Only a Result can be returned."""
     tree = ast.parse(textwrap.dedent(inspect.getsource(callback)))
     names = dict(callback.__globals__)
     for node in ast.walk(tree):
@@ -65,7 +65,8 @@ def find_dropped_statuses(callback) -> list[str]:
     inner = [node for node in ast.walk(function) if isinstance(node, ast.FunctionDef) and node is not function]
     returned_by_inner = [call for node in inner for call in list_statement_calls(node, ast.Return)]
     dropped = []
-    for call in list_statement_calls(function, (ast.Expr, ast.Return)):
+    returns_result = function.returns is not None and ast.unparse(function.returns).startswith("Result")
+    for call in list_statement_calls(function, ast.Expr if returns_result else (ast.Expr, ast.Return)):
         first, *attributes = ast.unparse(call.func).split(".")
         called = names.get(first)
         for attribute in attributes:

@@ -2,33 +2,28 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
 
 from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state import clones, copy_mark
 from keystead.errors import UnreachableError
-from keystead.host.advice import format_command, is_among
+from keystead.host.advice import format_command
+from keystead.host.commands.row import Accepts, Command
 from keystead.host.config import production
 from keystead.host.data_directory import locate_repository, read_host_installations
 from keystead.host.directory_stamp import has_stamp_of_another_directory
 from keystead.persistence.engines.engine import is_postgresql_url
 
-_COMMANDS_THAT_START_SHARING: Final = (
-    *("host add", "host add-service audit", "host add-service storage", "host grow", "repository move"),
-)
-"""Afterwards, services of a host that has only local data would wait."""
 
-
-def check_command(command: str, data: Path) -> None:
+def check_command(command: Command, data: Path) -> None:
     """Raise UnreachableError if the data is a clone or a copy, and the command may use something that it shares."""
     _require_own_database(data)
     if not clones.is_clone(data):
         return
     if _uses_postgresql(data):
         raise _build_refusal(clones.DATABASE, data)
-    if command == "objects repair" and clones.OBJECT_STORE in clones.list_shared_resources(data):
+    if command.name == "objects repair" and clones.OBJECT_STORE in clones.list_shared_resources(data):
         raise _build_refusal(clones.OBJECT_STORE, data)
-    if is_among(command, _COMMANDS_THAT_START_SHARING):
+    if command.accepts is Accepts.ORIGINAL:
         raise _build_refusal("a shared database, object store or archive", data)
 
 

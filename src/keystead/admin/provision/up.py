@@ -18,6 +18,7 @@ from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import cores, directory_stamp, endpoint, service_names, terminal, traces
 from keystead.host.advice import format_command
+from keystead.host.commands.table import COMMANDS
 from keystead.host.config import request_quotas, schema, service_table
 from keystead.host.config.schema import HOST_AND_PORT_PATTERN
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, HostSettings, TlsServerSettings, select_tls_servers
@@ -95,7 +96,7 @@ def run_all_services(options: UpOptions) -> int:
     endpoint.reject_production_data_directory(directory.path)
     for path in (directory.path, *(directory.path / REGIONS_DIRECTORY / region for region in options.regions)):
         require_no_unfinished_restore(path)
-    clone_checks.check_command("up", directory.path)  # before the stamp accepts a copy
+    clone_checks.check_command(COMMANDS["up"], directory.path)  # before the stamp accepts a copy
     _check_chosen_access_key(directory, options)
     directory.prepare()
     if problem := traces.check_tracing_packages_installed(os.environ):

@@ -110,6 +110,11 @@ class Command(NamedTuple):
         return self.effect not in {Effect.READS, Effect.WRITES_FILES}
 
     @property
+    def is_for_production(self) -> bool:
+        """Whether the command acts on the production host, whatever directory the shell has selected."""
+        return self.place in {Place.PRODUCTION, Place.MACHINE}
+
+    @property
     def is_portable(self) -> bool:
         """Whether the command also runs on macOS and Windows."""
         return self.place in {Place.ANY_COMPUTER, Place.CLIENT, Place.PORTABLE_DOCUMENTS}

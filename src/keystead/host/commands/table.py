@@ -207,3 +207,13 @@ def find_command(words: Sequence[object]) -> Command | None:
     """Return the row of the command with which these words begin; None if they name a group, or nothing."""
     names = (" ".join(map(str, words[:length])) for length in range(len(words), 0, -1))
     return next((COMMANDS[name] for name in names if name in COMMANDS), None)
+
+
+def find_command_or_group(words: Sequence[object]) -> Command:
+    """Like ``find_command``, but a group, such as ``domain request``, has the row of its first command."""
+    for length in range(len(words), 0, -1):
+        name = " ".join(map(str, words[:length]))
+        if row := COMMANDS.get(name) or next((row for row in _ROWS if row.name.startswith(f"{name} ")), None):
+            return row
+    message = f"there is no command {words}"
+    raise LookupError(message)

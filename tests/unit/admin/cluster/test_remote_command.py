@@ -1,16 +1,15 @@
 """The operator's computer does only what the command line asks for, whatever a pod answers."""
 
 import shlex
-from itertools import chain
 from pathlib import Path
 
 import pytest
 
 from keystead.admin.cluster.remote_command import PostRequest, require_lookup, save_files
-from keystead.cli.cluster import DIRECT_COMMANDS, LOCAL_COMMANDS, POD_COMMANDS
-from keystead.cli.ignored_options import parse_levels
+from keystead.cli.command_line import parse_command_line
 from keystead.errors import ForbiddenError
-from keystead.host.advice import is_among
+from keystead.host.commands.row import Kubernetes
+from keystead.host.commands.table import COMMANDS
 from tests.acceptance.namespace_tour import STEPS
 from tests.unit.interfaces.commands import COMMANDS_BY_PATH
 
@@ -29,10 +28,8 @@ def test_an_unexpected_file_is_not_written(
 
 
 def test_the_tour_has_every_command_that_works_with_a_namespace() -> None:
-    beginnings = [*chain(DIRECT_COMMANDS, LOCAL_COMMANDS, *POD_COMMANDS.values())]
-    leaves = [path for path, command in COMMANDS_BY_PATH.items() if not hasattr(command, "commands")]
-    toured = {[*parse_levels(COMMANDS_BY_PATH[()], shlex.split(step.line))][-1].path for step in STEPS}
-    assert toured == {path for path in leaves if is_among(" ".join(path), beginnings)}
+    toured = {parse_command_line(COMMANDS_BY_PATH[()], shlex.split(step.line)).name for step in STEPS}
+    assert toured == {name for name, row in COMMANDS.items() if row.kubernetes is not Kubernetes.NO_CLUSTER}
 
 
 def test_only_lookups_are_carried_to_a_front_end() -> None:

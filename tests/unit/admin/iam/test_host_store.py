@@ -12,13 +12,13 @@ from keystead.admin.iam.host_lookup import LookupOptions
 from keystead.admin.iam.host_store import HostStore
 from keystead.cli.app import run_cli
 from keystead.cli.options import resolve_data_directory
-from keystead.cli.shell_selection import READ_ONLY_COMMANDS
 from keystead.client.access.store import Change
 from keystead.client.connection import read_profile
 from keystead.core.access.keys import KeyFacts
 from keystead.core.protocols.aws_json.shapes import KeyMetadata
 from keystead.errors import UsageError
 from keystead.host.advice import select_cluster
+from keystead.host.commands.table import COMMANDS
 from keystead.host.directory_stamp import write_stamp
 from keystead.host.endpoint import Endpoint, write_endpoint_file
 from keystead.host.system import HostDisk
@@ -180,7 +180,7 @@ def test_no_change_guesses_a_trial_while_the_profile_names_another_installation(
         if getattr(option.callback, "__wrapped__", None) is resolve_data_directory and " ".join(path) in FAILURES
     ]
     assert "principal remove" in changes
-    for command in set(changes) - set(READ_ONLY_COMMANDS):
+    for command in (name for name in changes if COMMANDS[name].changes_installation):
         arguments = [word for word in FAILURES[command][0] if word not in MISSING_DATA_OPTIONS]
         assert run_cli([*command.split(), *arguments]) == ExitStatus.USAGE, command
         assert "names https://keys.invalid" in capsys.readouterr().err, command

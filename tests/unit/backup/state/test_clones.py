@@ -12,6 +12,7 @@ from keystead.admin.provision.setup.join_hosts import read_public_documents
 from keystead.backup.state import clones, copy_mark, origin
 from keystead.cli.app import run_cli
 from keystead.errors import UnreachableError
+from keystead.host.commands.table import COMMANDS, find_command
 from keystead.host.config import production, schema
 from keystead.host.config.toml_io import dump
 from keystead.host.data_directory import DataDirectory, Installation
@@ -111,7 +112,7 @@ def test_a_copied_directory_leaves_the_originals_database_alone_until_it_takes_o
     if is_restored:
         copy_mark.mark_as_restored(data)
     write_stamp(data)
-    clone_checks.check_command(command, data)
+    clone_checks.check_command(find_command(command.split()), data)
     copy = shutil.copytree(data, data.with_name("copy"))
     for _attempt in range(2):
         assert run_cli([*command.split(), "--data", str(copy)]) == ExitStatus.UNREACHABLE
@@ -120,14 +121,14 @@ def test_a_copied_directory_leaves_the_originals_database_alone_until_it_takes_o
     with pytest.raises(UnreachableError):
         clone_checks.require_movable(copy)
     assert run_cli([*refusal.rpartition("run: keystead ")[2].split(), "--yes"]) == 0
-    clone_checks.check_command(command, copy)
+    clone_checks.check_command(find_command(command.split()), copy)
 
 
 def test_a_renamed_directory_keeps_its_database_and_fails_the_check_until_it_takes_over(data):
     record_database(data, POSTGRESQL)
     write_stamp(data)
     renamed = data.rename(data.with_name("renamed"))
-    clone_checks.check_command("up", renamed)
+    clone_checks.check_command(COMMANDS["up"], renamed)
     assert "still writes to the database" in clone_checks.find_machine_warning(renamed).what
     copy_mark.take_over(renamed)
     assert clone_checks.find_machine_warning(renamed) is None
@@ -227,13 +228,13 @@ def test_a_clone_with_only_local_data_is_left_alone_until_it_would_share_somethi
     start_coordinator(data)
     set_machine("b")
     for command in ("up", "status", "access grant", "objects repair"):
-        clone_checks.check_command(command, data)
+        clone_checks.check_command(find_command(command.split()), data)
     clone_checks.require_movable(data)
     assert clone_checks.find_machine_warning(data) is None
     with pytest.raises(UnreachableError):
-        clone_checks.check_command("host grow", data)
+        clone_checks.check_command(COMMANDS["host grow"], data)
 
     (data / "run" / "audit.toml").write_text(dump(ARCHIVER))
-    clone_checks.check_command("status", data)
+    clone_checks.check_command(COMMANDS["status"], data)
     with pytest.raises(UnreachableError, match="the audit archive"):
         clone_checks.require_movable(data)

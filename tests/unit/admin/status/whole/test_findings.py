@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 import keystead
 from keystead.admin.status import judging
-from keystead.cli.cluster import DIRECT_COMMANDS, LOCAL_COMMANDS, POD_COMMANDS
-from keystead.host.advice import is_among
+from keystead.host.commands.row import Kubernetes
+from keystead.host.commands.table import find_command_or_group
 from keystead.host.layout import LayoutName
 from tests.unit.admin.status.examples import (
     COMPOSE,
@@ -38,7 +38,10 @@ COMMAND_PATTERN = re.compile(
     r"(?<![\w/-])(?:keystead|docker compose|kubectl|systemctl|journalctl) .*?(?=[;,)]| \(| (?:on|there|with) |$)"
 )
 PROGRAM_PATTERN = re.compile(r"keystead (?:--namespace kms )?")
-CLUSTER_COMMANDS = [*DIRECT_COMMANDS, *LOCAL_COMMANDS, *(name for names in POD_COMMANDS.values() for name in names)]
+
+
+def lacks_namespace(arguments: str) -> bool:
+    return find_command_or_group(arguments.split()).kubernetes is Kubernetes.NO_CLUSTER
 
 
 def find_command_error(command: str, layout: LayoutName) -> str:
@@ -48,7 +51,7 @@ def find_command_error(command: str, layout: LayoutName) -> str:
         is_for_clients = arguments.startswith("key ")
         if layout is KUBERNETES and program[0] == "keystead " and not is_for_clients:
             return "does not reach the installation"
-        if layout is KUBERNETES and not is_for_clients and not is_among(arguments, CLUSTER_COMMANDS):
+        if layout is KUBERNETES and not is_for_clients and lacks_namespace(arguments):
             return "does not work with --namespace"
         if layout is UP and not is_for_clients and arguments != "up" and "--data DATA" not in arguments:
             return "acts on another data directory"
