@@ -10,10 +10,10 @@ import yaml
 
 from keystead.admin.common.kubernetes import build_objects
 from keystead.bootstrap.pod.prepare import decode_values
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.pod_values import configure_pod
 from keystead.host.config.pods import format_host_name, list_pod_services
-from keystead.host.config.production import IdentityServiceSettings, ProductionSettings
-from keystead.host.config.service_table import TlsServerSettings
+from keystead.host.config.production import ProductionSettings
 from keystead.host.data_directory import Installation
 from keystead.host.service_names import locate_key_of_other_host
 from tests.cluster.control_plane import find_program
@@ -54,7 +54,7 @@ def test_pods_mount_only_volumes_and_files_that_exist(values: tuple[str, ...], t
         region="us-east-1",
         modules=MODULES,
         database="postgresql://keystead@db/keystead",
-        identity=IdentityServiceSettings(),
+        identity=True,
         kmip=TlsServerSettings(port=5696),
         events=True,
         audit_archives=("s3://trails/keystead",),

@@ -1,8 +1,8 @@
 """The settings and services of an example installation in Kubernetes."""
 
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.pods import list_pod_services
-from keystead.host.config.production import IdentityServiceSettings, ProductionSettings
-from keystead.host.config.service_table import TlsServerSettings
+from keystead.host.config.production import ProductionSettings
 from keystead.host.data_directory import Installation
 
 MODULES = dict.fromkeys(("module-1", "module-2"), False)
@@ -11,7 +11,7 @@ SETTINGS = ProductionSettings(
     region="us-east-1",
     modules=MODULES,
     database="postgresql://keystead@db/keystead",
-    identity=IdentityServiceSettings(),
+    identity=True,
     kmip=TlsServerSettings(port=5696),
     events=True,
 )

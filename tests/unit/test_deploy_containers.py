@@ -7,15 +7,14 @@ from typing import Any
 import pytest
 import yaml
 
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.production import (
     CONTAINER_USER_AND_GROUP_IDS,
     DOMAIN_DIRECTORY_OWNERSHIP,
-    IdentityServiceSettings,
     ProductionSettings,
     build_configurations,
     describe_state_directory,
 )
-from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import dump
 from tests.containers.base_images import PYTHON_IMAGE
 from tests.secret_search import list_staged_by_git
@@ -36,7 +35,7 @@ CONFIGURATIONS = build_configurations(
         region="us-east-1",
         modules=MODULES,
         database=DATABASE,
-        identity=IdentityServiceSettings(),
+        identity=True,
         issuer_hosts=("login.example.com",),
         kmip=TlsServerSettings(port=5696),
         events=True,

@@ -15,9 +15,9 @@ from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, U
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.errors import UsageError
 from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
-from keystead.host.config.production import IDENTITY_PORT, STORAGE_PORT, DeploymentLayout
+from keystead.host.config.host_settings import IDENTITY_PORT, STORAGE_PORT, TlsServerSettings
+from keystead.host.config.production import DeploymentLayout
 from keystead.host.config.schema import KMIP_PORT
-from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.cores import ALL_CORES, MIN_MODULES_IN_NEW_DOMAIN
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 
@@ -635,7 +635,6 @@ def init(  # noqa: PLR0913, options of a command
 ) -> None:
     """Set up the first production host, on which each service runs as its own user."""
     from keystead.admin.provision.database.database_setup import select_database_url
-    from keystead.admin.provision.setup import storage_setup
     from keystead.admin.provision.setup.compose_host import initialize_containers
     from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup.host_options import HostOptions
@@ -667,7 +666,8 @@ def init(  # noqa: PLR0913, options of a command
         audit_archives=tuple(audit_archive or ()),
         audit_keep=audit_keep,
         events=events,
-        object_store=storage_setup.parse_object_store_options(object_store, object_store_credentials),
+        object_store=object_store,
+        object_store_credentials=object_store_credentials,
         identity=identity,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,
@@ -733,7 +733,6 @@ def join(  # noqa: PLR0913, options of a command
     as_json: JsonOption = False,
 ) -> None:
     """Set up an additional host, and write its request to join the domain."""
-    from keystead.admin.provision.setup import storage_setup
     from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup.host_options import HostOptions
     from keystead.admin.provision.setup.join_hosts import join_domain, read_invitation
@@ -762,7 +761,8 @@ def join(  # noqa: PLR0913, options of a command
         audit_archives=tuple(audit_archive or ()),
         audit_keep=audit_keep,
         events=events,
-        object_store=storage_setup.parse_object_store_options(object_store, object_store_credentials),
+        object_store=object_store,
+        object_store_credentials=object_store_credentials,
         identity=identity,
         identity_tls_cert=identity_tls_cert,
         identity_tls_key=identity_tls_key,

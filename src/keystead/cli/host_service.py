@@ -36,11 +36,14 @@ def add_storage_service(
     """Add the storage service, and write a change request for a quorum to approve."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
-    from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
 
-    store = ObjectStoreAccess(object_store, object_store_credentials)
     approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
-    service = ServiceOptions(service_name=service_names.STORAGE_SERVICE, root=root, object_store=store)
+    service = ServiceOptions(
+        service_name=service_names.STORAGE_SERVICE,
+        root=root,
+        object_store=object_store,
+        object_store_credentials=object_store_credentials,
+    )
     raise typer.Exit(add_service(service, approval, as_json=as_json))
 
 

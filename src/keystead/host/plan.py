@@ -5,8 +5,8 @@ from pathlib import Path
 
 import msgspec
 
+from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.schema import HardwareSecurityModule
-from keystead.host.config.service_table import HostSettings
 from keystead.host.data_directory import RegionDirectory, list_region_directories
 from keystead.host.listener import format_url
 from keystead.host.seaweedfs_executable import SeaweedFsBuild
@@ -85,11 +85,11 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
     """Names of further hosts whose link services are registered in the domain when it is created."""
     metrics_port: int | None = None
     """Port of the metrics exporter; None if there is none."""
-    storage: StorageStartupSettings | None = None
+    storage: StorageStartupSettings | None = None  # type: ignore[assignment]
     """None if there is no storage service."""
     lists_storage: bool = False
     """Whether a new domain registers a separate operator key for the storage service."""
-    identity: IdentityEndpoint | None = None
+    identity: IdentityEndpoint | None = None  # type: ignore[assignment]
     """None if there is no identity service."""
     lists_identity: bool = True
     """Whether a new domain registers an identity service's key, so that ``keystead up`` can enable it later."""
@@ -104,11 +104,6 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
     def endpoint(self) -> str:
         """The URL of the front end, for clients."""
         return format_url(self.known_as, self.port, self.tls_cert)
-
-    @property
-    def object_store(self) -> str | None:
-        """The URL of the embedded object store; None if there is no storage service."""
-        return None if self.storage is None else f"http://127.0.0.1:{self.storage.object_store_ports[0]}"
 
     @property
     def storage_endpoint(self) -> str:

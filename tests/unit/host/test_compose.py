@@ -18,7 +18,7 @@ from keystead.host.volumes import is_mounted_under_own_name
 
 @pytest.fixture
 def derive_endpoint(tmp_path, monkeypatch):
-    identity = production.IdentityServiceSettings()
+    identity = True
     settings = production.ProductionSettings(
         domain="ab" * 32, region="us-east-1", modules={"module-1": False}, identity=identity
     )

@@ -17,7 +17,7 @@ from keystead.admin.iam.principals import read_text
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io
-from keystead.host.config.service_table import TlsServerSettings
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.directory_stamp import hide_from_git
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message

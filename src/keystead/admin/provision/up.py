@@ -20,8 +20,9 @@ from keystead.host import cores, directory_stamp, endpoint, service_names, termi
 from keystead.host.advice import format_command
 from keystead.host.commands.table import COMMANDS
 from keystead.host.config import request_quotas, schema, service_table
+from keystead.host.config.host_settings import HostSettings, TlsServerSettings
 from keystead.host.config.schema import HOST_AND_PORT_PATTERN
-from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, HostSettings, TlsServerSettings, select_tls_servers
+from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, select_tls_servers
 from keystead.host.config.supervised_settings import read_last_options
 from keystead.host.data_directory import (
     DEFAULT_ACCOUNT,
@@ -65,11 +66,11 @@ class UpOptions(HostSettings, frozen=True, kw_only=True):
     databases: tuple[str, ...] = ()
     """URLs of PostgreSQL databases for the repositories of ``regions``, in the same order."""
     metrics_port: int | None = None
-    storage_port: int | None = None
+    storage_port: int | None = None  # type: ignore[assignment]
     """None if there is no storage service."""
     weed: Path | None = None
     """The operator's own build of SeaweedFS; None for the one in the storage extra."""
-    identity_port: int | None = None
+    identity_port: int | None = None  # type: ignore[assignment]
     """None if there is no identity service."""
     derives_identity_port: bool = False
     """Whether to ignore ``identity_port``, and use a fixed offset from the front end's port or else any free port."""
@@ -321,19 +322,17 @@ def build_plan(
         check_tls_options(options.tls_cert, options.tls_key, options.tls_names, Path("/"))
         front_end = directory.path / service_names.FRONT_END_SERVICE
         checked |= {"tls_cert": front_end / TLS_CERTIFICATE_FILE, "tls_key": front_end / service_table.TLS_KEY_FILE}
+    checked |= {"account_id": account, "storage": storage, "identity": identity}
+    checked |= {"storage_port": storage.port if storage else 0, "identity_port": identity.port if identity else 0}
+    checked["object_store"] = None if storage is None else f"http://127.0.0.1:{storage.object_store_ports[0]}"
     return StartupPlan(
         **options.to_settings_dict() | checked,
         data=str(directory.path),
         known_as=choose_public_host_name(options.host, names, options.public_name),
         listener=listener,
         regions=regions,
-        account_id=account,
         repositories=_choose_databases(directory, regions, options),
-        metrics_port=options.metrics_port,
-        storage=storage,
-        identity=identity,
         is_development=options.is_development,
-        tls_names=options.tls_names,
         command_line=options.command_line,
         modules=len(options.devices) or cores.compute_module_count(cores.resolve_core_count(options.cores)),
         devices=_read_hsm_configurations(directory, options.devices),

@@ -14,8 +14,8 @@ from msgspec.structs import asdict, replace
 from keystead.errors import NotFoundError, UsageError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.module_schema import ModuleConfiguration
-from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.data_directory import INSTALLATION_FILE, Installation
 from keystead.host.listener import ALL_ADDRESSES
 
@@ -135,7 +135,7 @@ def _choose_settings(service: str, values: PodValues, initial: Mapping[str, byte
         events=values.events,
         issuer_hosts=_choose_issuer_hosts(values.fetcher, initial),
         # No other pod depends on these two.
-        identity=production.IdentityServiceSettings(),
+        identity=True,
         kmip=TlsServerSettings(port=schema.KMIP_PORT),
     )
 

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from keystead.host import service_names
 from keystead.host.config import production, schema
-from keystead.host.config.service_table import SERVICES, TLS_SERVERS, HostSettings
+from keystead.host.config.host_settings import HostSettings
+from keystead.host.config.service_table import SERVICES, TLS_SERVERS
 from keystead.host.listener import ALL_ADDRESSES
 
 STANDBY_AUTHENTICATION_SERVICE: Final = f"{service_names.AUTHENTICATION_SERVICE}-1"

@@ -16,7 +16,9 @@ from keystead.core.database_urls import split_database_url
 from keystead.errors import NotFoundError
 from keystead.host import builtin_database, service_names
 from keystead.host.config import schema, service_table
-from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES, HostSettings
+from keystead.host.config.host_settings import HostSettings
+from keystead.host.config.overrides import apply_overrides
+from keystead.host.config.service_table import SERVICES, SINGLE_INSTANCE_SERVICES
 from keystead.host.config.toml_io import load
 from keystead.primitives import presence
 
@@ -63,8 +65,6 @@ KEY_STORE_SERVICE_PUBLIC_KEY_FILE: Final = CONFIGURATION_DIRECTORY / "keystores.
 """Public key of the key store service, for the modules and the authentication service."""
 URL_PARAMETERS_WITH_FILE_PATHS: Final = frozenset({"sslrootcert", "sslcert", "sslkey", "sslcrl"})
 LINK_PORT: Final = 7601
-STORAGE_PORT: Final = 7680
-IDENTITY_PORT: Final = 7690
 METRICS_PORT: Final = 9464
 
 
@@ -202,16 +202,8 @@ _PRODUCTION_LAYOUT_PATHS: Final = service_table.LayoutPaths(
 )
 
 
-class IdentityServiceSettings(msgspec.Struct, frozen=True):
-    """The certificate of a host's identity service, and the host name that clients use for it."""
-
-    known_as: str = "localhost"
-    tls_cert: Path | None = None
-    tls_key: Path | None = None
-
-
 class ProductionSettings(HostSettings, frozen=True, kw_only=True):
-    """All settings from which the configuration of a production host is built."""
+    """The settings of a production host, and the facts that only commands change."""
 
     domain: str
     """The domain ID in hexadecimal."""
@@ -220,19 +212,12 @@ class ProductionSettings(HostSettings, frozen=True, kw_only=True):
     """For each security module, by name, whether the secret that encrypts its state file is kept only in memory."""
     devices: Mapping[str, schema.HardwareSecurityModule] = {}
     """The hardware security modules, by the names of the modules that have one."""
-    database: str | None = None
-    """URL of a PostgreSQL database; None for SQLite."""
     has_database_credentials: bool = False
     """Whether each service has a password file or a client certificate for the database."""
     known_as: str = "localhost"
     """Host name by which clients reach the services."""
-    object_store: str | None = None
-    """URL of the object store behind the storage service; None if there is no such service."""
-    identity: IdentityServiceSettings | None = None
-    """None if there is no such service."""
     metrics_host: str = "127.0.0.1"
     """Address at which the metrics exporter listens."""
-    metrics_port: int = METRICS_PORT
 
     @property
     def has_own_database(self) -> bool:
@@ -313,7 +298,10 @@ def strip_credentials_from_url(url: str) -> str:
 
 
 def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struct]:
-    """Return the configuration of each service of the host, by name."""
+    """Return the configuration of each service of the host, by name; raises UsageError for an invalid override."""
+    choices = replace(choices, metrics_port=choices.metrics_port or METRICS_PORT)
+    if choices.tls_names:
+        choices = replace(choices, tls_cert=CERTIFICATE_FILE, tls_key=CERTIFICATE_KEY_FILE)
     paths = replace(_PRODUCTION_LAYOUT_PATHS, hosts=str(HOSTS_FILE)) if choices.name else _PRODUCTION_LAYOUT_PATHS
     region = schema.ServedRegionConfiguration(
         region=choices.region,
@@ -334,7 +322,7 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
         for name in choices.modules
     }
     by_name[service_names.COORDINATOR_SERVICE] = service_table.configure_coordinator(
-        replace(region, repository=choices.locate_repository(service_names.COORDINATOR_SERVICE)), paths, choices.name
+        choices, replace(region, repository=choices.locate_repository(service_names.COORDINATOR_SERVICE)), paths
     )
     by_name[service_names.AUTHENTICATION_SERVICE] = service_table.configure_authentication(
         choices, [region], database_url, paths, key_stores
@@ -362,11 +350,9 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
             object_store=choices.object_store,
             known_as=choices.known_as,
         )
-    if choices.identity is not None:
-        certificate = {"tls_cert": choices.identity.tls_cert, "tls_key": choices.identity.tls_key}
-        identity_settings = replace(choices, port=IDENTITY_PORT, **certificate)
+    if choices.identity:
         by_name[service_names.IDENTITY_SERVICE] = service_table.configure_identity_service(
-            identity_settings, region, paths
+            _derive_identity_service_settings(choices), region, paths
         )
     if choices.key_stores:
         authentication = format_socket_address(service_names.AUTHENTICATION_SERVICE)
@@ -386,13 +372,12 @@ def build_configurations(choices: ProductionSettings) -> dict[str, msgspec.Struc
         name: format_monitoring_address(name) for name in (*choices.modules, *(service.name for service in enabled))
     }
     by_name[service_names.METRICS_SERVICE] = service_table.configure_metrics(
-        choices.metrics_port, processes, paths, choices.metrics_host
+        choices.metrics_port or METRICS_PORT, processes, paths, choices.metrics_host
     )
     # Added last, so that device services are not in the list of the metrics exporter, which may not connect to them.
-    return by_name | {
-        service_names.format_device_service_name(name): _configure_device(name, device)
-        for name, device in choices.devices.items()
-    }
+    for name, device in choices.devices.items():
+        by_name[service_names.format_device_service_name(name)] = _configure_device(name, device)
+    return {name: apply_overrides(name, configuration, choices) for name, configuration in by_name.items()}
 
 
 def _choose_root_slot(module: str, choices: ProductionSettings) -> Literal["file", "memory", "pkcs11"]:
@@ -407,7 +392,15 @@ def _derive_storage_service_settings(choices: ProductionSettings) -> ProductionS
         choices = replace(choices, tls_cert=locate_public_certificate(service_names.STORAGE_SERVICE))
     if choices.tls_key and choices.tls_key.parent == FRONT_END_DIRECTORY:
         choices = replace(choices, tls_key=STORAGE_CERTIFICATE_KEY_FILE)
-    return replace(choices, port=STORAGE_PORT)
+    return replace(choices, port=choices.storage_port)
+
+
+def _derive_identity_service_settings(choices: ProductionSettings) -> ProductionSettings:
+    """Return the settings for the identity service, which never shares the front end's certificate."""
+    certificate, key = choices.identity_tls_cert, choices.identity_tls_key
+    if certificate is None and choices.tls_cert is not None:
+        certificate, key = IDENTITY_CERTIFICATE_FILE, IDENTITY_CERTIFICATE_KEY_FILE
+    return replace(choices, port=choices.identity_port, tls_cert=certificate, tls_key=key)
 
 
 def configure_link_service(

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from keystead.host import service_names as names
 from keystead.host.config import production
-from keystead.host.config.service_table import SERVICES, TlsServerSettings
+from keystead.host.config.host_settings import TlsServerSettings
+from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import read_fields, replace_fields
 
 _REGION_FIELDS: Final = ("domain_directory", "modules", "remote_modules", "standby_seconds")
@@ -49,7 +50,9 @@ def derive_settings(current: Mapping[str, Any]) -> production.ProductionSettings
         key_stores=production.KEY_STORE_BACKENDS_FILE if names.KEY_STORE_SERVICE in current else None,
         events=names.EVENT_READER_SERVICE in current,
         kmip=TlsServerSettings(port=kmip.port) if kmip else None,
-        identity=identity and production.IdentityServiceSettings(tls_cert=identity.tls_cert, tls_key=identity.tls_key),
+        identity=identity is not None,
+        identity_tls_cert=identity and identity.tls_cert,
+        identity_tls_key=identity and identity.tls_key,
     )
 
 

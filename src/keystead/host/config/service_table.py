@@ -1,4 +1,4 @@
-"""The table of services, the settings of a host, and the configuration that each service gets from those settings.
+"""The table of services, and the configuration that each service gets from the settings of a host.
 
 ``SERVICES``, at the end, has one row for each service. Every deployment layout (``keystead up``, systemd, containers,
 Kubernetes) reads it, and so do ``keystead status`` and ``keystead host add-service``. The layouts differ in their
@@ -7,92 +7,19 @@ Kubernetes) reads it, and so do ``keystead status`` and ``keystead host add-serv
 
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal
+from typing import Any, Final, Literal
 
 import msgspec
 
-from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.host import service_names
 from keystead.host.config import request_quotas
 from keystead.host.config import schema as config_schema
-from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
+from keystead.host.config.host_settings import HostSettings, TlsServerSettings
 from keystead.host.config.module_schema import ModuleConfiguration
-from keystead.host.config.setting_options import Option
-from keystead.host.cores import ALL_CORES
 
 TLS_CERTIFICATE_FILE: Final = "tls.pem"
 TLS_KEY_FILE: Final = "tls.key"
 """A generated certificate and its key have these names in a service's directory."""
-
-
-class TlsServerSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The port and the certificate of a service that is a TLS server, such as the KMIP service."""
-
-    port: Annotated[int, Option("--kmip-port", service_names.KMIP_SERVICE, "port")]
-    tls_cert: Annotated[Path | None, Option("--kmip-tls-cert", service_names.KMIP_SERVICE, "tls_cert")] = None
-    """The operator's certificate chain, PEM; None for a generated certificate."""
-    tls_key: Annotated[Path | None, Option("--kmip-tls-key", service_names.KMIP_SERVICE, "tls_key")] = None
-    tls_names: Annotated[tuple[str, ...], Option("--kmip-tls-name", service_names.KMIP_SERVICE)] = ()
-    """Host names for a new certificate; if empty, those of the front end."""
-    listener: int | None = None
-    """File descriptor of the listening socket, if the service inherits it."""
-
-
-class HostSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """The settings from which the services' configurations are built, besides domains, modules and paths.
-
-    Command options, the plan of ``keystead up`` and ``ProductionSettings`` extend this class, so that each setting is
-    declared once, together with its option. A setting keeps its default if a command has no option for it.
-    """
-
-    host: Annotated[str, Option("--host", service_names.FRONT_END_SERVICE, "host")] = "127.0.0.1"
-    """Address to listen on."""
-    port: Annotated[int, Option("--port", service_names.FRONT_END_SERVICE, "port")] = 7600
-    """Port to listen on."""
-    cores: int = ALL_CORES
-    """Number of cores that the host's services use together."""
-    tls_cert: Annotated[Path | None, Option("--tls-cert", service_names.FRONT_END_SERVICE, "tls_cert")] = None
-    """Certificate chain, PEM."""
-    tls_key: Annotated[Path | None, Option("--tls-key", service_names.FRONT_END_SERVICE, "tls_key")] = None
-    """Private key of the certificate, PEM."""
-    public_name: Annotated[str, Option("--public-name", service_names.FRONT_END_SERVICE)] = ""
-    """The name in the URLs for clients; if empty, one is taken from the certificate."""
-    request_quotas: Annotated[tuple[str, ...], Option("--request-quota", service_names.FRONT_END_SERVICE)] = ()
-    """Request quotas, each written as ``NAME=RATE``."""
-    most_keys: Annotated[int, Option("--most-keys", service_names.FRONT_END_SERVICE, "most_keys")] = (
-        MAX_KEYS_PER_ACCOUNT
-    )
-    """Maximum number of keys per account."""
-    attestation_roots: tuple[Path, ...] = ()
-    """PEM files with the root certificates of attestation documents."""
-    key_stores: Path | None = None
-    """TOML file with the backends of custom key stores; None if there are none."""
-    audit_archives: Annotated[
-        tuple[str, ...], Option("--audit-archive", service_names.AUDIT_ARCHIVER_SERVICE, "destinations")
-    ] = ()
-    """Directories and URLs that the audit trails are copied to; without any, the host has no archiver."""
-    audit_keep: Annotated[int, Option("--audit-keep", service_names.AUDIT_ARCHIVER_SERVICE)] = (
-        DEFAULT_AUDIT_RETENTION_DAYS
-    )
-    """Days for which archived audit files stay on this disk."""
-    events: Annotated[bool, Option("--events", service_names.EVENT_READER_SERVICE)] = False
-    """Whether accounts can look up who used their keys."""
-    identity_names: Annotated[tuple[str, ...], Option("--identity-name", service_names.IDENTITY_SERVICE, "names")] = ()
-    """Each ``HOST`` or ``HOST:PORT`` that clients use for the identity service; if empty, any name is accepted."""
-    issuer_hosts: Annotated[tuple[str, ...], Option("--issuer-host", service_names.JWKS_FETCHER_SERVICE, "hosts")] = ()
-    """Hosts from which the keys of identity providers are fetched; without any, the host has no fetcher."""
-    kmip: Annotated[TlsServerSettings | None, Option("--kmip", service_names.KMIP_SERVICE)] = None
-    """None if the host has no KMIP service."""
-    strict: bool = True
-    """Whether modules in production refuse to start on a host that cannot protect their memory."""
-    name: str = ""
-    """Name of the host in the domain, if others are to join it."""
-    address: str = ""
-    """``HOST:PORT`` at which other hosts reach this host's link service; empty if it is not announced to them."""
-
-    def to_settings_dict(self) -> dict[str, Any]:
-        """Return the settings that all deployment layouts share, by name."""
-        return {name: getattr(self, name) for name in HostSettings.__struct_fields__}
 
 
 class LayoutPaths(msgspec.Struct, frozen=True, kw_only=True):
@@ -191,12 +118,9 @@ def configure_hsm_service(
 
 
 def configure_coordinator(
-    region: config_schema.ServedRegionConfiguration, paths: LayoutPaths, name: str = ""
+    settings: HostSettings, region: config_schema.ServedRegionConfiguration, paths: LayoutPaths
 ) -> config_schema.CoordinatorConfiguration:
-    """Return the configuration of a region's coordinator.
-
-    ``name`` identifies this host in a multi-host deployment, and is empty otherwise.
-    """
+    """Return the configuration of a region's coordinator."""
     return config_schema.CoordinatorConfiguration(
         listen=paths.address(service_names.COORDINATOR_SERVICE),
         operator_key=paths.locate_operator_key(service_names.COORDINATOR_SERVICE),
@@ -205,7 +129,9 @@ def configure_coordinator(
         modules=region.modules,
         repository=region.repository,
         group_may_connect=paths.has_separate_users,
-        name=name,
+        rotation_age=settings.rotation_age,
+        rotation_operations=settings.rotation_operations,
+        name=settings.name,
         monitoring=paths.monitoring_address(service_names.COORDINATOR_SERVICE),
         hosts=paths.hosts,
     )
@@ -277,6 +203,7 @@ def configure_front_end(
         group_may_connect=paths.has_separate_users,
         hosts=paths.hosts,
         cores=settings.cores,
+        trusted_proxies=list(settings.trusted_proxies),
     )
 
 
@@ -306,6 +233,7 @@ def configure_storage(
         tls_cert=_format_optional_path(settings.tls_cert),
         tls_key=_format_optional_path(settings.tls_key),
         request_quotas=request_quotas.parse_options(settings.request_quotas),
+        trusted_proxies=list(settings.trusted_proxies),
         monitoring=paths.monitoring_address(service_names.STORAGE_SERVICE),
         group_may_connect=paths.has_separate_users,
         hosts=paths.hosts,
@@ -330,6 +258,7 @@ def configure_identity_service(
         tls_cert=_format_optional_path(settings.tls_cert),
         tls_key=_format_optional_path(settings.tls_key),
         names=list(settings.identity_names),
+        trusted_proxies=list(settings.trusted_proxies),
         monitoring=paths.monitoring_address(service_names.IDENTITY_SERVICE),
         group_may_connect=paths.has_separate_users,
         hosts=paths.hosts,
@@ -352,6 +281,7 @@ def configure_kmip(
         listener=kmip.listener,
         request_quotas=request_quotas.parse_options(settings.request_quotas),
         most_keys=settings.most_keys,
+        trusted_proxies=list(settings.trusted_proxies),
         monitoring=paths.monitoring_address(service_names.KMIP_SERVICE),
         group_may_connect=paths.has_separate_users,
         hosts=paths.hosts,

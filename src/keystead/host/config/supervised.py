@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import schema, service_table
+from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.module_schema import PartnerDomain, TrustedRegionsConfiguration
 from keystead.host.config.operator_edits import preserve_edits
 from keystead.host.config.service_table import SINGLE_INSTANCE_SERVICES, Service
@@ -143,9 +144,11 @@ def write_trusted_regions_file(regions: Sequence[RegionSpec]) -> None:
         )
 
 
-def prepare_coordinator(served: RegionSpec) -> ProcessSpec:
+def prepare_coordinator(served: RegionSpec, settings: HostSettings = HostSettings()) -> ProcessSpec:  # noqa: B008
     """Write the configuration of a region's coordinator, and return the process to start."""
-    configuration = service_table.configure_coordinator(served.build_local_configuration(), _PATHS_USED_BY_UP_COMMAND)
+    configuration = service_table.configure_coordinator(
+        settings, served.build_local_configuration(), _PATHS_USED_BY_UP_COMMAND
+    )
     return _prepare_process(
         service_names.COORDINATOR_SERVICE, service_names.COORDINATOR_SERVICE, configuration, served.location
     )

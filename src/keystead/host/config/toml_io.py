@@ -46,7 +46,7 @@ def decode[Configuration: msgspec.Struct](
 ) -> Configuration:
     """Parse the content of a configuration file; raises OperatorError like ``load``."""
     try:
-        content = _parse_toml(encoded)
+        content = parse_toml(encoded)
     except (FormatError, tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
         raise OperatorError(f"{path} is not TOML: {error}", "correct the file and start again") from None
     try:
@@ -76,7 +76,7 @@ def replace_fields[Configuration: msgspec.Struct](
 
 
 @lru_cache(maxsize=8)  # services read the same few files every second
-def _parse_toml(content: bytes) -> dict[str, Any]:
+def parse_toml(content: bytes) -> dict[str, Any]:
     """Parse TOML in any encoding that ``decode_text`` accepts; raises FormatError or TOMLDecodeError."""
     text = decode_text(content)
     check_nesting(text)

@@ -23,7 +23,7 @@ from keystead.backup.state import copy_mark
 from keystead.bootstrap.supervisor.tls_servers import ensure_server_certificate
 from keystead.cli.app import run_cli
 from keystead.errors import ForbiddenError, OperatorError, UsageError
-from keystead.host.config.service_table import TlsServerSettings
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, Installation
 from keystead.host.listener import bind_listener
 from keystead.host.plan import StartupPlan

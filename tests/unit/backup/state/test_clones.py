@@ -201,7 +201,7 @@ def test_exactly_the_services_that_share_something_wait(database, waiting):
         database=database,
         name="host-a" if database else "",
         object_store="https://s3.example",
-        identity=production.IdentityServiceSettings(),
+        identity=True,
         audit_archives=("/mnt/archive",),
         key_stores=Path("/etc/keystead/key-stores.toml"),
     )

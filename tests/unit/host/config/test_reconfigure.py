@@ -16,8 +16,8 @@ from keystead.core.protocols.introductions import DatabaseHostAnnouncement
 from keystead.errors import UsageError
 from keystead.host.builtin_database import DATABASE_URL
 from keystead.host.config import production, toml_io
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.reconfigure import reconfigure
-from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_edits import edit_text
 from keystead.services.database import patroni
 from keystead.services.database.files import DatabaseDirectories
@@ -25,7 +25,7 @@ from keystead.services.database.files import DatabaseDirectories
 BARE = production.ProductionSettings(domain="00", region="eu-central-1", modules={"module-1": False})
 CHANGES = [
     {"kmip": TlsServerSettings(port=5697)},
-    {"identity": production.IdentityServiceSettings()},
+    {"identity": True},
     {"object_store": "https://s3.example"},
     {"events": True},
     {"audit_archives": ("/mnt/archive",)},

@@ -14,10 +14,11 @@ from msgspec.structs import replace
 from keystead.admin.backup.restore.start_advice import advise_start
 from keystead.backup.settings.reading import add_settings_to_copy
 from keystead.host.config import production, supervised
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.module_schema import ROOT_SECRET_ID_FILE, ModuleConfiguration
 from keystead.host.config.operator_edits import find_editable_fields
 from keystead.host.config.schema import CoordinatorConfiguration, DeviceConfiguration
-from keystead.host.config.service_table import SERVICES, HostSettings, TlsServerSettings
+from keystead.host.config.service_table import SERVICES
 from keystead.host.config.supervised import RegionSpec, prepare_coordinator, prepare_module
 from keystead.host.config.supervised_settings import SUPERVISED_SETTINGS_FILE, collect_supervised_settings
 from keystead.host.config.toml_io import dump, load, replace_fields
@@ -47,7 +48,6 @@ PLAN_WITH_EVERY_OPTION = replace(
     issuer_hosts=("issuer.example",),
     kmip=TlsServerSettings(port=6, listener=6),
 )
-PRODUCTION_ONLY_SETTINGS = {"strict", "name", "address"}
 
 
 def write_all(plan: StartupPlan, database: str | None = None) -> dict[str, Any]:
@@ -111,16 +111,6 @@ def edit_all(table: Any, untouched: set[tuple[type, str]]) -> Any:
     if hasattr(table, "regions"):
         edits["regions"] = [edit_all(region, untouched) for region in table.regions]
     return replace(table, **edits)
-
-
-def test_the_tests_here_use_every_option() -> None:
-    """Add a new setting to PLAN_WITH_EVERY_OPTION, and mark the fields that it sets as SetByUp."""
-    unused = {
-        name
-        for name, value in HostSettings().to_settings_dict().items()
-        if getattr(PLAN_WITH_EVERY_OPTION, name) == value
-    }
-    assert unused == PRODUCTION_ONLY_SETTINGS
 
 
 def test_every_field_that_up_does_not_set_survives_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

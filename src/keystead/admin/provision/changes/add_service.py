@@ -25,7 +25,7 @@ from keystead.admin.provision.setup.certificate_choice import provide_pair
 from keystead.admin.provision.setup.deployment_targets import allow_archives
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
+from keystead.admin.provision.setup.storage_setup import read_credentials_file
 from keystead.admin.provision.setup.unapplied_options import report_unapplied_options
 from keystead.backup.full.create import require_installation
 from keystead.backup.state import copy_mark
@@ -40,8 +40,9 @@ from keystead.host import endpoint, service_names
 from keystead.host.advice import get_layout
 from keystead.host.certificate_store import HTTPS_SERVICES, publish_trust
 from keystead.host.config import production, schema
+from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.reconfigure import reconfigure
-from keystead.host.config.service_table import SERVICES, HostSettings
+from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import load
 from keystead.host.layout import LayoutName, format_compose_command
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
@@ -56,9 +57,6 @@ class ServiceOptions(HostSettings, frozen=True, kw_only=True):
 
     service_name: str
     root: Path
-    object_store: ObjectStoreAccess | None = None
-    identity_tls_cert: Path | None = None
-    identity_tls_key: Path | None = None
     given: frozenset[str] = frozenset()
     fields: dict[str, Any] = msgspec.field(default_factory=dict)
     """Inherited values for the service's configuration."""
@@ -199,10 +197,7 @@ def _build_host_options(host: _ExistingHost, service: ServiceOptions) -> HostOpt
         tls_names=tuple(up.read_certificate_names(prepend_root_directory(host.root, production.CERTIFICATE_FILE)))
         if is_generated
         else (),
-        object_store=service.object_store,
         identity=service.service_name == service_names.IDENTITY_SERVICE,
-        identity_tls_cert=service.identity_tls_cert,
-        identity_tls_key=service.identity_tls_key,
         **service.select_changed_settings(),
     )
 
@@ -217,9 +212,9 @@ def _plan_configurations(host: _ExistingHost, service: ServiceOptions, options: 
         days = service.audit_keep
         overrides |= {name: {"audit_keep": days} for name in others if hasattr(others[name], "audit_keep")}
     if service.object_store is not None:
-        changes |= {"object_store": service.object_store.url, "known_as": options.public_name or "localhost"}
+        changes |= {"known_as": options.public_name or "localhost"}
     if options.identity:
-        changes["identity"] = production_host.choose_identity_service_certificate(options)
+        changes["identity"] = True
     if service_name == service_names.KEY_STORE_SERVICE:
         _check_key_store_backends(host.root)
         changes["key_stores"] = production.KEY_STORE_BACKENDS_FILE
@@ -270,7 +265,7 @@ def _write_secrets(host: _ExistingHost, service_name: str, options: HostOptions)
     if SERVICES[service_name].uses_database:
         _grant_database_access(host, service_name)
     if options.object_store is not None:
-        access_key = files.read_document(options.object_store.credentials)
+        access_key = read_credentials_file(options.object_store_credentials)
         service_files.write_private_file(host.root, service_name, production.OBJECT_STORE_CREDENTIALS_FILE, access_key)
         if not options.tls_names and (tls_key := _find_private_tls_key(host)):
             _copy_if_missing(host, tls_key, service_name, production.STORAGE_CERTIFICATE_KEY_FILE.name)

@@ -183,7 +183,8 @@ class SystemdTarget(_SingleHostTarget):
         _check_archives(options.audit_archives)
         archive_directories.check_directories(options.audit_archives, options.root)
         if options.object_store is not None:
-            storage_setup.check_object_store(options.object_store)
+            storage_setup.check_object_store(options)
+            storage_setup.read_credentials_file(options.object_store_credentials)
         if options.devices and len(options.devices) != options.modules:
             raise UsageError(
                 f"each of this host's {options.modules} modules needs its own HSM", "repeat --device for each module"
@@ -388,14 +389,15 @@ def require_database_without_keys(repository: Path) -> None:
 
 def _build_endpoints(options: HostOptions, settings: production.ProductionSettings) -> endpoint.Endpoint:
     """Return the URLs for clients."""
-    known_as, identity, certificate = settings.known_as, settings.identity, settings.tls_cert
+    known_as = settings.known_as
+    certificate = production.CERTIFICATE_FILE if settings.tls_names else settings.tls_cert
     return endpoint.Endpoint(
         format_url(known_as, options.port, certificate),
         settings.region,
         options.host,
         endpoint.SEPARATE_USERS_ISOLATION,
-        storage="" if settings.object_store is None else format_url(known_as, production.STORAGE_PORT, certificate),
-        identity="" if identity is None else format_url(identity.known_as, production.IDENTITY_PORT, certificate),
+        storage="" if settings.object_store is None else format_url(known_as, settings.storage_port, certificate),
+        identity=format_url(known_as, settings.identity_port, certificate) if settings.identity else "",
     )
 
 

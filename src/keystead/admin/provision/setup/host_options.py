@@ -1,16 +1,15 @@
 """The options of ``keystead init`` and ``keystead join``, and the result that both commands report."""
 
 from pathlib import Path
-from typing import Annotated
 
 import msgspec
 
 from keystead.admin.provision import up
-from keystead.admin.provision.setup import install_files, storage_setup
-from keystead.host import builtin_database, service_names
+from keystead.admin.provision.setup import install_files
+from keystead.host import builtin_database
 from keystead.host.config import pods, production
-from keystead.host.config.service_table import HostSettings, select_tls_servers
-from keystead.host.config.setting_options import Option
+from keystead.host.config.host_settings import HostSettings
+from keystead.host.config.service_table import select_tls_servers
 from keystead.host.data_directory import Installation
 
 
@@ -19,26 +18,9 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
 
     layout: production.DeploymentLayout = production.DeploymentLayout.SYSTEMD
     root: Path
-    region: str | None = None
-    account_id: str | None = None
     modules: int = 0
-    database: str | None = None
-    database_password: Path | None = None
-    tls_names: Annotated[tuple[str, ...], Option("--tls-name", service_names.FRONT_END_SERVICE)] = ()
-    """Host names for a new certificate."""
     devices: tuple[Path, ...] = ()
     """For each security module, the file that describes its hardware security module; empty without HSMs."""
-    object_store: storage_setup.ObjectStoreAccess | None = None
-    """None if the host has no storage service."""
-    identity: Annotated[bool, Option("--identity", service_names.IDENTITY_SERVICE)] = False
-    """Whether the host has an identity service."""
-    identity_tls_cert: Annotated[
-        Path | None, Option("--identity-tls-cert", service_names.IDENTITY_SERVICE, "tls_cert")
-    ] = None
-    """The identity service's certificate chain, PEM; None for a generated one (``tls_names``) or plain HTTP."""
-    identity_tls_key: Annotated[
-        Path | None, Option("--identity-tls-key", service_names.IDENTITY_SERVICE, "tls_key")
-    ] = None
     quorum: int | None = None
     """Number of operators who must sign a change of a new domain."""
     start: bool = False

@@ -14,14 +14,14 @@ from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.admin.provision.setup.option_table import list_given_choices
-from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess
 from keystead.backup.settings.value import SECRET_FILES, InstallationSettings
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.host import certificate_store
 from keystead.host import service_names as names
 from keystead.host.advice import format_command
 from keystead.host.certificate_store import HTTPS_SERVICES, Certificates
-from keystead.host.config.service_table import SERVICES, TlsServerSettings
+from keystead.host.config.host_settings import TlsServerSettings
+from keystead.host.config.service_table import SERVICES
 from keystead.host.config.shared_fields import RESTORED_FIELDS, SHARED_FIELDS, encode_fields
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
@@ -135,7 +135,10 @@ def add_missing_services(root: Path, settings: InstallationSettings) -> list[str
         chosen = _choose_service_options(settings, name)
         if name == names.STORAGE_SERVICE:
             url = settings.services[name].fields["object_store"]
-            chosen["object_store"] = ObjectStoreAccess(url, prepend_root_directory(root, SECRET_FILES[name]))
+            chosen |= {
+                "object_store": url,
+                "object_store_credentials": prepend_root_directory(root, SECRET_FILES[name]),
+            }
         if name == names.IDENTITY_SERVICE:
             chosen |= {f"identity_{field}": Path(path) for field, path in paths.items()}
         fields = inherited_files.select_fields(name, settings) | paths

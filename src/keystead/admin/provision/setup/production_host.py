@@ -33,7 +33,8 @@ from keystead.bootstrap.runtime import service_config
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UnreachableError, UsageError
 from keystead.host import data_directory, endpoint, listener, safe_paths, service_names, terminal
 from keystead.host.config import pods, production, schema
-from keystead.host.config.service_table import TlsServerSettings, list_database_clients, select_tls_servers
+from keystead.host.config.host_settings import TlsServerSettings
+from keystead.host.config.service_table import list_database_clients, select_tls_servers
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import warn_of_uncertain_name
 from keystead.host.plan import StartupPlan
@@ -413,7 +414,9 @@ def install_host(incoming: DataDirectory, options: HostOptions) -> ProvisionedHo
             f"copy the objects to another store (see docs/how-to/store-objects.md), then move {objects} elsewhere",
         )
     if options.object_store is not None:
-        storage_setup.install_object_store_credentials(options.object_store, incoming.path, options.state_directory)
+        storage_setup.install_object_store_credentials(
+            options.object_store_credentials, incoming.path, options.state_directory
+        )
     options = _use_adopted_database(incoming, options)
     installation = _set_up_chosen_database(incoming, options)
     choices = _build_production_settings(
@@ -459,38 +462,18 @@ def _set_up_chosen_database(incoming: DataDirectory, options: HostOptions) -> In
 def _build_production_settings(
     installation: Installation, modules: tuple[str, ...], incoming: Path, options: HostOptions
 ) -> production.ProductionSettings:
-    certificate, key = options.tls_cert, options.tls_key
-    devices = _prepare_hsm_devices(installation, modules, incoming, options)
     names = options.tls_names
-    if names:
-        certificate, key = production.CERTIFICATE_FILE, production.CERTIFICATE_KEY_FILE
-    elif certificate is not None:
-        names = up.read_certificate_names(install_files.prepend_root_directory(options.root, certificate))
-    tls_files: dict[str, Any] = {"tls_cert": certificate, "tls_key": key}
+    if options.tls_cert is not None:
+        names = up.read_certificate_names(install_files.prepend_root_directory(options.root, options.tls_cert))
+    fixed = {"region": installation.region, "account_id": installation.account_id, "database": installation.repository}
     return production.ProductionSettings(
-        **options.to_settings_dict() | tls_files,
+        **options.to_settings_dict() | fixed,
         domain=installation.domain,
-        region=installation.region,
         modules={name: service_names.detect_root_slot(incoming / name) == "memory" for name in modules},
-        devices=devices,
-        database=installation.repository,
+        devices=_prepare_hsm_devices(installation, modules, incoming, options),
         has_database_credentials=options.has_database_credentials,
         known_as=listener.choose_public_host_name(options.host, names, options.public_name),
-        object_store=None if options.object_store is None else options.object_store.url,
-        identity=choose_identity_service_certificate(options) if options.identity else None,
         metrics_host=DEPLOYMENT_TARGETS[options.layout].metrics_host,
-    )
-
-
-def choose_identity_service_certificate(options: HostOptions) -> production.IdentityServiceSettings:
-    """Return the identity service's certificate: the operator's, a generated one for ``tls_names``, or none."""
-    certificate, key, names = options.identity_tls_cert, options.identity_tls_key, options.tls_names
-    if certificate is not None:
-        names = up.read_certificate_names(install_files.prepend_root_directory(options.root, certificate))
-    elif names:
-        certificate, key = production.IDENTITY_CERTIFICATE_FILE, production.IDENTITY_CERTIFICATE_KEY_FILE
-    return production.IdentityServiceSettings(
-        listener.choose_public_host_name(options.host, names, options.public_name), certificate, key
     )
 
 

@@ -18,9 +18,9 @@ from keystead.cli.app import run_cli
 from keystead.core.domain.state import Permission
 from keystead.errors import UsageError
 from keystead.host.config import production
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.other_hosts import PeerHost, PeerHostAddresses, add_other_hosts
 from keystead.host.config.schema import KmipConfiguration
-from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import load
 from keystead.host.endpoint import read_endpoint_file
 from keystead.host.terminal import ExitStatus

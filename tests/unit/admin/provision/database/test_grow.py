@@ -11,7 +11,7 @@ from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.errors import ForbiddenError
 from keystead.host import builtin_database, service_names
 from keystead.host.config import production, toml_io
-from keystead.host.config.service_table import TlsServerSettings
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.data_directory import GROWTH_DIRECTORY, Installation
 from keystead.host.system import HostDisk
 
@@ -30,7 +30,7 @@ BARE = production.ProductionSettings(domain="00", region="eu-central-1", modules
 FULL = replace(
     BARE,
     kmip=TlsServerSettings(port=5696),
-    identity=production.IdentityServiceSettings(),
+    identity=True,
     object_store="https://s3.example",
     issuer_hosts=("issuer.example",),
     key_stores=production.KEY_STORE_BACKENDS_FILE,

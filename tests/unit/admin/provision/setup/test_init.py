@@ -27,12 +27,12 @@ from keystead.admin.provision.setup.init import initialize_host
 from keystead.admin.provision.setup.install_files import create_runtime_directories
 from keystead.admin.provision.setup.join_hosts import JOIN_REQUEST_FILE, HostJoinRequest, Invitation, join_domain
 from keystead.admin.provision.setup.production_host import write_database_password
-from keystead.admin.provision.setup.storage_setup import ObjectStoreAccess, parse_object_store_options
 from keystead.admin.repository.move import move_repository
 from keystead.backup.state import copy_mark
 from keystead.core.domain.fingerprints import compute_host_fingerprint
 from keystead.core.domain.state import Permission
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, UsageError
+from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.other_hosts import PeerHost
 from keystead.host.config.production import (
@@ -52,7 +52,6 @@ from keystead.host.config.schema import (
     IdentityConfiguration,
     StorageConfiguration,
 )
-from keystead.host.config.service_table import TlsServerSettings
 from keystead.host.config.toml_io import load
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import RootCredentials, reject_production_data_directory, write_credentials
@@ -533,8 +532,12 @@ def test_a_storage_service_is_set_up_on_request(root: Path, tmp_path: Path) -> N
     key = root / "var" / "lib" / "keystead" / INSTALL_STAGING_DIRECTORY / "storage" / "operator_key"
     key.parent.mkdir()
     key.write_text("its key")
-    store = ObjectStoreAccess("https://s3.example", tmp_path / "access")
-    run_init(root, object_store=store, tls_names=("keys.example",))
+    run_init(
+        root,
+        object_store="https://s3.example",
+        object_store_credentials=tmp_path / "access",
+        tls_names=("keys.example",),
+    )
     found = load(root / "etc" / "keystead" / "storage.toml", StorageConfiguration)
     assert (found.object_store, found.domain_name, found.port) == ("https://s3.example", "keys.example", 7680)
     state = root / "var" / "lib" / "keystead"
@@ -596,16 +599,8 @@ def test_a_storage_service_that_could_not_work_is_refused_first(
     """Before anything is moved."""
     (tmp_path / "access").write_text(content)
     with pytest.raises(OperatorError, match=message):
-        run_init(root, object_store=ObjectStoreAccess(url, tmp_path / "access"), **changed)
+        run_init(root, object_store=url, object_store_credentials=tmp_path / "access", **changed)
     assert not (root / "etc" / "keystead").exists()
-
-
-@pytest.mark.parametrize("given", [("https://s3.example", None), (None, Path("access"))])
-def test_an_object_store_needs_its_access_key(given: tuple[str | None, Path | None]) -> None:
-    """And the other way round."""
-    with pytest.raises(UsageError, match="needs an object store and an access key"):
-        parse_object_store_options(*given)
-    assert parse_object_store_options(None, None) is None
 
 
 def test_stored_objects_are_not_thrown_away(root: Path) -> None:

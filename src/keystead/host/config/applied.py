@@ -1,0 +1,163 @@
+"""The record of a host's last applied settings, and the files that were generated from them.
+
+The directory ``applied``, beside the generated files, has the settings and a copy of each file as it was written. A
+file that differs from its copy was edited. Units run this module before a service starts, to save such an edit aside.
+"""
+
+import tomllib
+from collections.abc import Mapping
+from itertools import count
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from keystead.errors import FormatError, OperatorError
+from keystead.host.config import production, toml_io
+from keystead.host.config.host_settings import HostSettings
+from keystead.host.config.settings_file import SETTINGS_FILE, decode_path, format_value
+from keystead.host.data_directory import RUN_DIRECTORY
+from keystead.host.system import HostDisk
+from keystead.primitives import presence
+
+APPLIED_DIRECTORY: Final = "applied"
+_RECORD_FILE: Final = "settings.json"
+_SAVED_MARK: Final = ".edited-"
+_HEADER: Final = f"# Generated from {SETTINGS_FILE}. Change settings there: a start saves an edit of this file aside.\n"
+
+
+class SettingsPlace(NamedTuple):
+    """Where a host has its settings file, and the directory of its generated files."""
+
+    file: Path
+    generated: Path
+
+
+def locate_settings(data: Path) -> SettingsPlace:
+    """Return the place of the settings for the data directory of any layout."""
+    directory = production.find_configuration_directory(data)
+    if directory is None or not presence.is_dir(directory):
+        return SettingsPlace(data / SETTINGS_FILE, data / RUN_DIRECTORY)
+    return SettingsPlace(directory / SETTINGS_FILE, directory)
+
+
+def read_applied_settings(data: Path) -> HostSettings | None:
+    """Return the settings in effect for a data directory; None before the migration. Raises OperatorError."""
+    return read_record(locate_settings(data).generated, HostSettings)
+
+
+def read_record[Settings: HostSettings](generated: Path, kind: type[Settings]) -> Settings | None:
+    """Return the applied settings, with the facts that a subclass adds; raises OperatorError."""
+    content = HostDisk(generated / APPLIED_DIRECTORY).read(_RECORD_FILE)
+    try:
+        return None if content is None else msgspec.json.decode(content, type=kind, dec_hook=decode_path)
+    except msgspec.DecodeError as error:
+        path = generated / APPLIED_DIRECTORY / _RECORD_FILE
+        raise OperatorError(f"{path} is damaged: {error}", "remove it, and run the command again") from None
+
+
+def write_record(generated: Path, settings: HostSettings) -> None:
+    """Record the settings as applied. Do this last, so that an interrupted change can be repeated."""
+    content = msgspec.json.encode(settings, enc_hook=str)
+    _open_copies(generated).write(_RECORD_FILE, msgspec.json.format(content))
+
+
+def format_generated_file(configuration: msgspec.Struct) -> bytes:
+    """Return the content of a service's file."""
+    return (_HEADER + toml_io.dump(configuration)).encode()
+
+
+def write_generated_files(generated: Path, configurations: Mapping[str, msgspec.Struct | None]) -> None:
+    """Write the files of these services, after saving any edit aside. None removes a service's file."""
+    restore_edited_files(generated)
+    for name, configuration in configurations.items():
+        for disk in (_open_copies(generated), HostDisk(generated, public=True)):
+            if configuration is None:
+                disk.unlink(f"{name}.toml")
+            elif disk.read(f"{name}.toml") != (content := format_generated_file(configuration)):
+                disk.write(f"{name}.toml", content)
+
+
+def _open_copies(generated: Path) -> HostDisk:
+    directory = generated / APPLIED_DIRECTORY
+    if not presence.is_dir(directory):
+        directory.mkdir(parents=True, exist_ok=True)
+        directory.chmod(0o755)
+    return HostDisk(directory, public=True)
+
+
+def list_edited_files(generated: Path) -> list[Path]:
+    """Return the generated files that were edited or deleted, and not yet restored."""
+    files = HostDisk(generated)
+    copies = sorted(presence.glob(generated / APPLIED_DIRECTORY, "*.toml"))
+    return [generated / copy.name for copy in copies if files.read(copy.name) != copy.read_bytes()]
+
+
+def restore_edited_files(generated: Path) -> None:
+    """Put the applied content back into each edited file, and keep the edit beside it."""
+    if not list_edited_files(generated):
+        return
+    files, copies = HostDisk(generated, public=True), _open_copies(generated)
+    copies.lock(wait=True)  # all units start at once
+    try:
+        for file in list_edited_files(generated):
+            original = copies.read(file.name) or b""
+            if (edited := files.read(file.name)) is not None:
+                numbered = (f"{file.name}{_SAVED_MARK}{number}" for number in count(1))
+                saved = next(name for name in numbered if not presence.exists(generated / name))
+                copies.write(saved, original)  # later settings must not look like a part of the edit
+                files.write(saved, edited)
+            files.write(file.name, original)
+    finally:
+        copies.unlock()
+
+
+class Edit(NamedTuple):
+    """A generated file that was edited, or the saved copy of one."""
+
+    file: Path
+    lines: list[str]
+    """What ``keystead.toml`` needs for the same effect; empty if the file is missing, or no longer TOML."""
+
+    @property
+    def is_saved(self) -> bool:
+        """Whether the edit was saved aside, and the service's file restored."""
+        return _SAVED_MARK in self.file.name
+
+
+def list_edits(generated: Path) -> list[Edit]:
+    """Return the edits of generated files that the applied settings do not have."""
+    copies, edits = generated / APPLIED_DIRECTORY, []
+    for file in (*list_edited_files(generated), *sorted(presence.glob(generated, f"*.toml{_SAVED_MARK}*"))):
+        service = file.name.partition(".toml")[0]
+        edited = _read_fields(file)
+        if edited is None:
+            edits.append(Edit(file, []))
+            continue
+        original, current = _read_fields(copies / file.name) or {}, _read_fields(copies / f"{service}.toml") or {}
+        changed = [field for field in original | edited if original.get(field) != edited.get(field)]
+        if lost := [field for field in changed if current.get(field) != edited.get(field)]:
+            lines = [_format_line(field, edited.get(field)) for field in lost]
+            edits.append(Edit(file, [f"[overrides.{service}]", *lines]))
+    return edits
+
+
+def _format_line(field: str, value: object) -> str:
+    return f"# {field} was removed" if value is None else f"{field} = {format_value((field,), value)}"
+
+
+def _read_fields(file: Path) -> dict[str, Any] | None:
+    """Return the fields of a file and of its first region, without the checks of any schema."""
+    try:
+        fields = dict(toml_io.parse_toml(file.read_bytes()))
+    except FileNotFoundError, FormatError, tomllib.TOMLDecodeError, UnicodeDecodeError:
+        return None
+    match fields.get("regions"):
+        case [dict() as first, *others]:
+            return fields | first | {"regions": others}
+        case _:
+            return fields
+
+
+if __name__ == "__main__":
+    restore_edited_files(production.CONFIGURATION_DIRECTORY)

@@ -1,0 +1,55 @@
+"""Applies the overrides of ``keystead.toml`` to the generated configuration of a service."""
+
+from collections.abc import Collection
+from difflib import get_close_matches
+from typing import Any
+
+import msgspec
+
+from keystead.errors import OperatorError, UsageError
+from keystead.host.config.host_settings import HostSettings
+from keystead.host.config.schema import ServedRegionConfiguration
+from keystead.host.config.service_table import SERVICES
+from keystead.host.config.toml_io import read_fields, replace_fields
+
+
+def apply_overrides[Configuration: msgspec.Struct](
+    name: str, configuration: Configuration, settings: HostSettings
+) -> Configuration:
+    """Return a configuration with the overrides for a process, such as ``module-1`` or ``eu-west-1/module-1``.
+
+    The most specific name wins. A table, such as ``request_quotas``, changes entry by entry. Raises UsageError.
+    """
+    process = name.rpartition("/")[2]
+    for key in dict.fromkeys((process.partition("-")[0], process, name)):
+        if chosen := settings.overrides.get(key):
+            current = read_fields(configuration)
+            changes = {field: _merge(current.get(field), value) for field, value in chosen.items()}
+            try:
+                configuration = replace_fields(configuration, changes)
+            except OperatorError as error:
+                raise UsageError(f"in [overrides.{key}], {error.problem}", error.next_step) from None
+    return configuration
+
+
+def _merge(generated: Any, chosen: Any) -> Any:  # noqa: ANN401 - of any field
+    return generated | chosen if isinstance(generated, dict) and isinstance(chosen, dict) else chosen
+
+
+def check_overrides(settings: HostSettings) -> None:
+    """Raise UsageError for an unknown service or field, also if that service is turned off."""
+    for key, chosen in settings.overrides.items():
+        kind = key.rpartition("/")[2].partition("-")[0]
+        require_known_name(kind, SERVICES, f"[overrides.{key}] names no service")
+        fields = SERVICES[kind].schema.__struct_fields__
+        if "regions" in fields:  # the fields of the first region count as those of the service
+            fields += ServedRegionConfiguration.__struct_fields__
+        for field in chosen:
+            require_known_name(field, fields, f"[overrides.{key}] has no field {field}")
+
+
+def require_known_name(name: str, known: Collection[str], problem: str) -> None:
+    """Raise UsageError with the most similar name unless a name is known."""
+    if name not in known:
+        similar = get_close_matches(name, known, n=1)
+        raise UsageError(problem, f"did you mean {similar[0]}?" if similar else "see docs/reference/configuration.md")
