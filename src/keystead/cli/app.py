@@ -14,9 +14,10 @@ from typer.models import CommandInfo
 from keystead.cli.command_line import CommandLine, parse_command_line, split_cluster_options
 from keystead.cli.ignored_options import refuse_ignored_options
 from keystead.cli.output_paths import refuse_misleading_outputs
+from keystead.cli.plain_values import convert_plain_values_directly
 from keystead.cli.results import print_returned_results
 from keystead.cli.selection import check_installation, list_skipped_regions, read_selection
-from keystead.cli.top_level import COMMAND_GROUPS, app
+from keystead.cli.top_level import OTHER_COMMANDS, app
 from keystead.errors import OperatorError, UsageError
 from keystead.host import manual
 from keystead.host.advice import (
@@ -72,13 +73,18 @@ def build_cli(first_argument: str | None = None) -> TyperGroup:
     Building a command takes time, so if the first argument names a command or group, all others are left out.
     """
     root = copy(app)
-    root.registered_commands = [info for info in app.registered_commands if _get_name(info) == first_argument]
-    groups = [group for group in COMMAND_GROUPS if group.app.info.name == first_argument]
-    if not (root.registered_commands or groups):
-        root, groups = app, list(COMMAND_GROUPS)
+    names = [*map(_get_name, app.registered_commands), *OTHER_COMMANDS]
+    wanted = [first_argument] if first_argument in names else names
+    root.registered_commands = [info for info in app.registered_commands if _get_name(info) in wanted]
+    root.registered_groups = []
+    for name, load in OTHER_COMMANDS.items():
+        if name in wanted:
+            loaded = load()
+            if isinstance(loaded, typer.Typer):
+                root.add_typer(loaded)
+            else:
+                root.command(name)(loaded)
     commands = cast("TyperGroup", typer.main.get_command(root))
-    for group in groups:
-        commands.add_command(typer.main.get_group(group.app))
     _prepare(commands, ())
     print_returned_results(commands)
     return commands
@@ -89,12 +95,13 @@ def _get_name(command: CommandInfo) -> str:
 
 
 def _prepare(command: Any, path: tuple[str, ...]) -> None:  # noqa: ANN401 - typer keeps the type private
-    """Require a row for every command, and let all choices ignore letter case."""
+    """Require a row for every command, let all choices ignore letter case, and spare plain values the detour."""
     if not isinstance(command, TyperGroup) and " ".join(path) not in COMMANDS:
         message = f"the command '{' '.join(path)}' has no row in host/commands/table.py"
         raise LookupError(message)
-    for option in command.params:
+    for option in command.get_params(typer.Context(command, **app.info.context_settings or {})):
         option.type_descriptor.parameter_info.case_sensitive = False
+        convert_plain_values_directly(option)
     for name, subcommand in getattr(command, "commands", {}).items():
         _prepare(subcommand, (*path, name))
 

@@ -4,6 +4,8 @@ This package declares only arguments and help texts; ``keystead.admin`` implemen
 """
 
 import os
+from collections.abc import Callable, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -47,7 +49,7 @@ from keystead.cli.options import (
 )
 from keystead.errors import UsageError
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import print_lines
 from keystead.output.result import Result
 
@@ -85,22 +87,6 @@ def show_version() -> Result:
     return Result(report={"version": __version__}, lines=[f"keystead {__version__}"])
 
 
-app.command()(files.encrypt)
-app.command()(files.decrypt)
-app.command()(files.reencrypt)
-app.command()(files.inspect)
-app.command()(signatures.sign)
-app.command()(signatures.verify)
-app.command()(host.up)
-app.command()(host.init)
-app.command()(host.join)
-host.app.command("replace-keys")(host_keys.replace_keys)
-host.app.add_typer(host_admission.app)
-host.app.add_typer(host_service.app)
-host.app.add_typer(host_emergency.app)
-host.app.add_typer(host_trust.app)
-
-
 @app.command("env")
 def print_environment(
     context: typer.Context, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
@@ -112,10 +98,6 @@ def print_environment(
     if not is_data_directory_named(context) and is_development_data_directory(data):
         require_started_by_this_user(data)
     raise typer.Exit(show_environment(data, as_json=as_json))
-
-
-app.command()(login.login)
-app.command("signer")(login.create_local_access_key)
 
 
 @app.command("console")
@@ -234,10 +216,6 @@ def take_over_from_original(
     raise typer.Exit(take_over.take_over_from_original(data, yes=yes, as_json=as_json))
 
 
-app.command()(backup.restore)
-app.command("usage")(audit.count_requests)
-
-
 @app.command()
 def serve(
     role: Annotated[ServiceName, typer.Argument(help="The service to run.")],
@@ -250,23 +228,46 @@ def serve(
     raise typer.Exit(run_service(role, config))
 
 
-COMMAND_GROUPS: Final = (
-    key,
-    access,
-    repository,
-    domain,
-    host,
-    operator,
-    module,
-    policy,
-    principal,
-    shred,
-    rotation,
-    audit,
-    backup,
-    recovery,
-    upgrade,
-    objects,
-    kmip,
-)
-"""The modules that define command groups."""
+@cache
+def _assemble_host_commands() -> typer.Typer:
+    host.app.command("replace-keys")(host_keys.replace_keys)
+    host.app.add_typer(host_admission.app)
+    host.app.add_typer(host_service.app)
+    host.app.add_typer(host_emergency.app)
+    host.app.add_typer(host_trust.app)
+    return host.app
+
+
+OTHER_COMMANDS: Final[Mapping[str, Callable[[], Callable[..., object]]]] = {
+    "encrypt": lambda: files.encrypt,
+    "decrypt": lambda: files.decrypt,
+    "reencrypt": lambda: files.reencrypt,
+    "inspect": lambda: files.inspect,
+    "sign": lambda: signatures.sign,
+    "verify": lambda: signatures.verify,
+    "up": lambda: host.up,
+    "init": lambda: host.init,
+    "join": lambda: host.join,
+    "login": lambda: login.login,
+    "signer": lambda: login.create_local_access_key,
+    "restore": lambda: backup.restore,
+    "usage": lambda: audit.count_requests,
+    "key": lambda: key.app,
+    "access": lambda: access.app,
+    "repository": lambda: repository.app,
+    "domain": lambda: domain.app,
+    "host": _assemble_host_commands,
+    "operator": lambda: operator.app,
+    "module": lambda: module.app,
+    "policy": lambda: policy.app,
+    "principal": lambda: principal.app,
+    "shred": lambda: shred.app,
+    "rotation": lambda: rotation.app,
+    "audit": lambda: audit.app,
+    "backup": lambda: backup.app,
+    "recovery": lambda: recovery.app,
+    "upgrade": lambda: upgrade.app,
+    "objects": lambda: objects.app,
+    "kmip": lambda: kmip.app,
+}
+"""The commands and groups that other modules define. With lazy imports, only the module of the one that runs loads."""
