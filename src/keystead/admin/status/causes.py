@@ -18,6 +18,8 @@ SYMPTOMS_BY_CAUSES: Final = {
     # The identity service's report waits for its probe of the authentication service.
     "service-hanging:authentication": "authentication-unreachable service-hanging:identity",
     "service-hanging:identity service-missing:identity unit-unreachable:identity": "identity-service-failing",
+    "disk-space-low:stops-audit": "module-trail-failing no-module",
+    "emergency-mode": "database-no-primary",
     "disk-unwritable": "module-trail-failing identity-trail-failing",
     "backup-target-missing": """continuous-backup-failing full-backup-failing full-backup-needed full-backup-overdue
         backup-target-not-compared backup-target-unlisted""",

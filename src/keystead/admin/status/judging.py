@@ -97,8 +97,8 @@ def list_failed_checks(facts: HostFacts) -> list[str]:
 
 def list_findings(facts: HostFacts) -> list[Finding]:
     """Return each finding once, although several processes may report it, with the most urgent first."""
-    found = [*service_faults.find_service_faults(facts), *_find_problems(facts), *_find_faults(facts)]
-    found += [*facts.missing, *_find_recommendations(facts)]
+    found = [*service_faults.find_service_faults(facts), *_find_outages(facts), *_find_faults(facts)]
+    found += [*facts.missing, *_find_topic_findings(facts)]
     found += _find_hidden_causes(facts, {finding.code: finding for finding in found})
     found += facts.database.replication_findings
     found += _find_drill_findings(facts)
@@ -179,16 +179,11 @@ def _find_backup_gap(facts: HostFacts) -> Iterator[Finding]:
     yield Finding("no-current-backup", Severity.MISSING, what, step)
 
 
-def _find_problems(facts: HostFacts) -> Iterator[Finding]:
-    services = facts.services
-    components = dict(services.components)
-    if facts.emergency_mode_until and components:
-        components["primary"] = False
+def _find_outages(facts: HostFacts) -> Iterator[Finding]:
+    """Yield what keeps keys from being used or changed, or soon will."""
+    services, components = facts.services, facts.services.components
     yield from volumes.find_space_problems(services.volumes)
-    if any(volume.is_full and volume.name != volumes.ARCHIVE_VOLUME_NAME for volume in services.volumes):
-        components.pop("modules", None)  # they answer, but cannot write their audit trails
-    else:
-        yield from service_warnings.find_failing_module_trails(services.module_reports)
+    yield from service_warnings.find_failing_module_trails(services.module_reports)
     yield from facts.unit_findings
     if facts.domain_state is not None:
         yield from next_steps.find_active_recovery_members(facts.domain_state, facts.recovery_members, facts.data)
@@ -199,13 +194,18 @@ def _find_problems(facts: HostFacts) -> Iterator[Finding]:
     reported += [member for member in services.slow if member.endswith(without_hsm)]
     restart = partial(next_steps.advise_module_restart, process_ids=services.process_ids, state=facts.domain_state)
     problems = next_steps.find_problems(
-        components, services.domain, facts.data, services.disconnected_hosts, services.slow, reported, restart=restart
+        components,
+        services.domain,
+        facts.data,
+        services.disconnected_hosts,
+        services.slow,
+        reported,
+        restart=restart,
+        is_in_emergency_mode=bool(facts.emergency_mode_until),
     )
-    if services.hosts:
-        problems = map(next_steps.refer_to_host_of_module, problems)
-    # Emergency mode has a finding of its own, which replaces that of the missing primary.
-    yield from (found for found in problems if not (facts.emergency_mode_until and found.code == "database-no-primary"))
-    is_front_end_connected = components.get("repository") and components.get("primary", True)
+    yield from map(next_steps.refer_to_host_of_module, problems) if services.hosts else problems
+    has_primary = components.get("primary", True) and not facts.emergency_mode_until
+    is_front_end_connected = components.get("repository") and has_primary
     if facts.database.error is not None and is_postgresql_url(facts.repository) and is_front_end_connected:
         yield next_steps.describe_database_problem(facts.database.error)
     if builtin_database.is_builtin_url(facts.repository):
@@ -261,7 +261,7 @@ def _find_faults(facts: HostFacts) -> Iterator[Finding]:
     yield from differing_hosts.describe_differences(facts.differing_hosts)
 
 
-def _find_recommendations(facts: HostFacts) -> Iterator[Finding]:
+def _find_topic_findings(facts: HostFacts) -> Iterator[Finding]:
     """Yield the notes, and the findings of topics that choose their own severity."""
     if facts.domain_state is not None:
         for risk in describe_state_risks(facts.domain_state):

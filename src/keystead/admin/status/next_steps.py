@@ -55,6 +55,7 @@ def find_problems(
     disconnected_services: Collection[str] = (),
     *,
     restart: Callable[[str], str] = advise_module_restart,
+    is_in_emergency_mode: bool = False,
 ) -> Iterator[Finding]:
     """Yield the problems of this host, most urgent first.
 
@@ -78,7 +79,7 @@ def find_problems(
         step = suggest_log_or_start(service_names.FRONT_END_SERVICE)
         yield Finding("front-end-unreachable", Severity.PROBLEM, "the front end does not answer", step)
     yield from _find_component_problems({name for name, works in components.items() if not works})
-    has_database = all(components.get(name, True) for name in ("repository", "primary"))
+    has_database = not is_in_emergency_mode and all(components.get(name, True) for name in ("repository", "primary"))
     yield from _find_host_problems(disconnected_hosts, data, has_database=has_database)
     if domain is None:
         what = "the coordinator does not answer, so the domain cannot change, and no key ends or rotates"

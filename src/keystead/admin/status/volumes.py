@@ -102,7 +102,9 @@ def find_space_problems(volumes: Iterable[VolumeReport]) -> Iterator[Finding]:
             state = f"is low on space ({describe_space(volume)})"
         else:
             state = f"will be full in about {volume.usable_bytes / daily:.1f} days ({describe_space(volume)})"
-        yield Finding("disk-space-low", Severity.PROBLEM, f"the disk of {volume.name} {state}", _suggest_cure(volume))
+        what = f"the disk of {volume.name} {state}"
+        subject = "stops-audit" if volume.is_full and volume.name != ARCHIVE_VOLUME_NAME else ""
+        yield Finding("disk-space-low", Severity.PROBLEM, what, _suggest_cure(volume), subject=subject)
 
 
 def _find_inode_problem(volume: VolumeReport) -> Iterator[Finding]:

@@ -119,8 +119,9 @@ def test_a_missing_service_is_the_cause_of_its_own_silence_only():
 def test_a_full_disk_is_named_instead_of_the_modules():
     components = {"modules": False, "repository": True}
     services = replace(SOUND.services, components=components, volumes=[VolumeReport("data", 10**9, 4096)])
-    (problem,) = build_report(replace(SOUND, services=services)).problems
+    problem, symptom = build_report(replace(SOUND, services=services)).problems
     assert "the disk of data is full" in problem.what
+    assert (symptom.code, symptom.cause.what) == ("no-module", problem.what)
 
 
 def test_the_reference_says_how_the_check_covers_each_critical_alert():
