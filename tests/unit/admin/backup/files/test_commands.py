@@ -94,3 +94,11 @@ def test_a_directory_that_cannot_be_compared_is_not_blamed_on_the_backup(site, h
     site.run_command(*restore, "--against", against, status=status)
     assert "If it is damaged, omit that option" in site.messages
     site.run_command(*restore)
+
+
+def test_a_file_from_before_the_continuous_backup_cannot_be_continued(site):
+    write_unencrypted_file(site.create_host().data, Path("old.backup"))
+    restore = ("restore", "old.backup", "--changes-from", site.target, "--data", "restored")
+    site.run_command(*restore, status=ExitStatus.REFUSED)
+    assert "continuous backup was off" in site.messages
+    assert not Path("restored").exists()

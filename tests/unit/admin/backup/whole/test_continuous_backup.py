@@ -9,8 +9,6 @@ from contextlib import closing
 
 import pytest
 
-from keystead.admin.backup.common.replay_options import ReplayOptions
-from keystead.admin.backup.files.commands import preview_restore, restore_to_directory
 from keystead.admin.backup.settings import continuous
 from keystead.admin.backup.status import continuous_status
 from keystead.backup.shipping import service, shipper
@@ -27,7 +25,8 @@ from keystead.output.printing import TerminalDialog, print_result
 from keystead.persistence.domain.domain_directory import DomainTokenFiles
 from keystead.persistence.history import lost_changes
 from keystead.persistence.history.journal import SqlJournal
-from tests.unit.admin.backup.shipping_host import STREAM_KEY, host, open_users
+from tests.unit.admin.backup.encrypting_host import host
+from tests.unit.admin.backup.shipping_host import STREAM_KEY, open_users
 
 __all__ = ["host"]
 
@@ -44,21 +43,17 @@ def test_a_restore_has_later_keys_users_and_domain_keys_but_no_target(host):
     assert (report.key_changes, report.domain_version, report.stopped_by) == (2, 2, None)
     assert report.keys_until == report.users_until == host.shipper.complete_at
     assert not host.shipper.needs_full_backup
-    assert not state_files.HOST_ONLY_FILES & {path.name for path in host.folder.glob("restored/coordinator/*")}
-    source = ReplayOptions(str(host.target))
-    assert preview_restore(host.folder / "base", host.folder / "other", host.data, source).lost == ()
+    assert not state_files.HOST_ONLY_FILES & host.restored.coordinator_files
+    assert not [gap for gap in host.restored.report.gaps if "lacks" in gap]
     assert not any(b"head 1 of" in path.read_bytes() for path in host.list_segments())
 
 
 def test_a_backup_between_two_segments_is_continued_without_repeating_anything(host):
-    """It has an entry that is not shipped yet, and a change that is in no entry yet, but only its newest entry."""
+    """It has an entry that is not shipped yet, and a change that is in no entry yet."""
     host.create("b")
     host.create_pending("c")
     host.save_users(b"second")
     host.back_up("between")
-    restore_to_directory(host.folder / "between", host.folder / "plain", None)
-    with closing(sqlite3.connect(host.folder / "plain" / "repository.sqlite")) as database:
-        assert database.execute("SELECT min(position) FROM journal").fetchone() == (2,)
     host.ship_each("d")
     keys, users, report = host.restore("between")
     assert (keys, users, report.key_changes, report.stopped_by) == ("abcd", b"second", 1, None)
@@ -74,7 +69,7 @@ def test_a_restore_up_to_a_time_has_nothing_later(host):
     keys, users, report = host.restore(until=until)
     assert (keys, users, report.keys_until, report.stopped_by) == ("abc", b"second", until, None)
     assert report.users_until < until
-    with pytest.raises(OperatorError, match="later than --until"):
+    with pytest.raises(OperatorError, match="from before --until"):
         host.restore(until=1)
 
 
@@ -155,9 +150,10 @@ def test_a_target_that_was_unavailable_or_lost_segments_is_filled_again(host):
     with pytest.raises(FileNotFoundError):
         host.ship()
     assert not host.stream.exists()
-    with pytest.raises(OperatorError, match="has no continuous backup files"):
+    with pytest.raises(OperatorError, match="there is no encrypted backup"):
         host.restore()
     host.stream.mkdir()
+    shutil.copy(*host.folder.glob("unmounted/*.age"), host.stream)
     host.ship()
     keys, _, report = host.restore()
     assert (keys, report.stopped_by, host.shipper.needs_full_backup) == ("abc", None, False)
@@ -213,7 +209,7 @@ def test_keys_under_a_domain_key_that_is_still_being_installed_are_restored(host
     host.domain.install(token)
     host.ship_each("b")
     assert host.restore()[0] == "ab"
-    assert (host.folder / "restored" / "domain" / "installing").read_bytes() == token
+    assert host.restored.pending_token == token
 
 
 @pytest.mark.parametrize("event", ["replace-keys", "dropped"])
@@ -279,8 +275,7 @@ def test_a_backup_from_before_a_recovery_restores_without_the_loss(host):
     host.run(lost_changes.recover_changes(host.database))
     host.ship()
     assert host.restore("careful")[0] == "ab"
-    with closing(sqlite3.connect(host.folder / "restored" / "repository.sqlite")) as database:
-        assert database.execute("SELECT recovered FROM lost_changes").fetchall() == [(1,)]
+    assert host.restored.lost_changes == [(1,)]
 
 
 def test_after_an_accepted_loss_both_histories_can_be_restored(host):
@@ -403,11 +398,3 @@ def test_turning_off_says_if_the_backup_was_not_on(host, capsys):
     assert "already off" not in capsys.readouterr().err
     print_result(continuous.disable_continuous_backup(host.data, TerminalDialog()))
     assert "already off" in capsys.readouterr().err
-
-
-def test_a_backup_from_before_continuous_backup_was_enabled_cannot_be_continued(host):
-    print_result(continuous.disable_continuous_backup(host.data, TerminalDialog()))
-    host.back_up("without")
-    with pytest.raises(OperatorError, match="continuous backup was off"):
-        host.restore("without")
-    assert not (host.folder / "restored").exists()
