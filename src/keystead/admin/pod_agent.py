@@ -68,10 +68,10 @@ def _answer(pipe: Pipe, data: Path, request: dict[str, Any], run_cli: Callable[[
             _answer_about_backups(pipe, data, request)
 
 
-def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> None:
+def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> None:  # noqa: C901 - one case each
     from keystead.admin.backup.pods import drill, keys, recipients
     from keystead.admin.backup.restore.drill import record_drill
-    from keystead.admin.backup.settings import replaced_keys
+    from keystead.admin.backup.settings import key_evidence
     from keystead.output.printing import print_result
 
     match request["type"]:
@@ -82,11 +82,13 @@ def _answer_about_backups(pipe: Pipe, data: Path, request: dict[str, Any]) -> No
             pipe.send([keys.read_pin(volume)])
         case "WaitRequest":
             pipe.send(recipients.wait_for_writer(data, convert(request, recipients.WaitRequest)))
+        case "CurrentBackupRequest":
+            pipe.send([recipients.read_current_backup(pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY))])
         case "ReplacedKeysRequest":
-            pipe.send(replaced_keys.list_predecessors_of(data, request["current"]))
+            pipe.send(key_evidence.list_predecessors_of(data, request["current"]))
         case "KeyChangeRecord":
-            replaced_keys.record_dates(data, request["dates"])
-            replaced_keys.record_change(data, removed=request["removed"], trusted=request["trusted"])
+            key_evidence.record_dates(data, request["dates"])
+            key_evidence.record_change(data, removed=request["removed"], trusted=request["trusted"])
             pipe.send(message=True)
         case "DrillRequest":
             command_data = pod_facts.locate_in_pod(COMMAND_DATA_DIRECTORY)

@@ -5,8 +5,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
 
 import typer
+from msgspec.structs import replace
 
-from keystead.cli.options import DataOption, JsonOption, NewDataOption, resolve_data_directory
+from keystead.cli.options import RARE_OPTIONS, DataOption, JsonOption, NewDataOption, resolve_data_directory
 from keystead.cli.recovery import PassphraseFileOption
 from keystead.errors import UsageError
 from keystead.host.advice import format_command
@@ -32,7 +33,11 @@ NewRecoveryKeyOption = Annotated[
 ]
 AnotherKeyOption = Annotated[
     bool,
-    typer.Option("--new-recovery-key", help="Use a new or replaced recovery key, although the domain has another."),
+    typer.Option(
+        "--new-recovery-key",
+        help="Use a new or replaced recovery key, although the domain has another.",
+        rich_help_panel=RARE_OPTIONS,
+    ),
 ]
 ReplacedKeyOption = Annotated[bool, typer.Option("--yes", help="Accept a recovery key that was replaced earlier.")]
 FromOption = Annotated[
@@ -91,11 +96,10 @@ def backup(
             show_default="this host's recovery keys",
         ),
     ] = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result | None:
     """Write an extra copy, which is encrypted and tested, unless a subcommand is given."""
     if context.invoked_subcommand is not None:
-        return
+        return None
     # Not while parsing, because a subcommand has a --data option of its own.
     data = resolve_data_directory(context, data)
     if to is None:
@@ -105,7 +109,7 @@ def backup(
         )
     from keystead.admin.backup.files.single import write_extra_copy
 
-    _finish(write_extra_copy(data, to, encrypt_with, keep, _DIALOG, root_slots=with_root_slots), as_json=as_json)
+    return replace(write_extra_copy(data, to, encrypt_with, keep, _DIALOG, root_slots=with_root_slots), changed=True)
 
 
 @app.command("setup")
@@ -136,6 +140,7 @@ def set_up(  # noqa: PLR0913 - one for each option
             "--with-root-slots/--without-root-slots",
             help="Whether to include the modules' root secrets.",
             show_default="unless the domain has a recovery member",
+            rich_help_panel=RARE_OPTIONS,
         ),
     ] = None,
     keep: Annotated[
@@ -145,13 +150,20 @@ def set_up(  # noqa: PLR0913 - one for each option
         int | None, typer.Option(min=0, max=36_500, help="Keep every backup for this many days.", show_default="14")
     ] = None,
     yes: Annotated[
-        bool, typer.Option("--yes", help="On a restored host, do not ask whether the original is permanently gone.")
+        bool,
+        typer.Option(
+            "--yes",
+            help="On a restored host, do not ask whether the original is permanently gone.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = False,
-    as_json: JsonOption = False,
-) -> None:
-    """Set up automatic backups: encrypted full backups that are tested, and every change within seconds.
+) -> Result:
+    """Set up automatic, encrypted backups.
 
-    A full backup is taken and tested every day. No backup contains stored objects or audit trails.
+    Every change is stored within seconds, and a full backup is taken and tested every day.
+    No backup contains stored objects or audit trails.
+
+    Example: keystead backup setup --to /mnt/backups --recovery-key recovery.key
     """
     from keystead.admin.backup.settings.setup import SetupOptions, set_up_backups
 
@@ -168,29 +180,29 @@ def set_up(  # noqa: PLR0913 - one for each option
     if cluster := _get_cluster():
         from keystead.admin.backup.pods import recipients
 
-        _finish(recipients.set_up_backups(cluster, options, _DIALOG, as_json=as_json), as_json=as_json)
+        return recipients.set_up_backups(cluster, options, _DIALOG)
     if not to:
         raise UsageError("backups need a target", "name a directory or bucket with --to")
-    _finish(set_up_backups(data, options, _DIALOG), as_json=as_json)
+    return set_up_backups(data, options, _DIALOG)
 
 
 @app.command("now")
-def take_now(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def take_now(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """Take the next automatic full backup now, and wait until it is tested and stored."""
     from keystead.admin.backup.settings.setup import take_backup_now
 
-    _finish(take_backup_now(data, _DIALOG, accepts_rollback=True), as_json=as_json)
+    return replace(take_backup_now(data, _DIALOG, accepts_rollback=True), changed=True)
 
 
 @app.command("list")
-def list_retained(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def list_retained(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """List this host's automatic backups, and the shredded or suspended keys that each can bring back.
 
     Each backup also brings back the keys that were shredded or suspended after the newest one.
     """
     from keystead.admin.backup.settings.listing import list_backups
 
-    _finish(list_backups(data), as_json=as_json)
+    return list_backups(data)
 
 
 @app.command()
@@ -309,10 +321,9 @@ def add_recipient(
     recovery_key: NewRecoveryKeyOption,
     yes: ReplacedKeyOption = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Encrypt new backups to another recovery key too."""
-    _change_recipients(data, recovery_key, [], is_confirmed=yes, as_json=as_json)
+    return _change_recipients(data, recovery_key, [], is_confirmed=yes)
 
 
 @recipient_app.command("replace")
@@ -324,13 +335,12 @@ def replace_recipients(
     recovery_key: NewRecoveryKeyOption,
     yes: ReplacedKeyOption = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Encrypt new backups to another recovery key instead.
 
     A removed key still opens the earlier backups. If it was stolen, see docs/how-to/incidents.md.
     """
-    _change_recipients(data, recovery_key, fingerprints or None, is_confirmed=yes, as_json=as_json)
+    return _change_recipients(data, recovery_key, fingerprints or None, is_confirmed=yes)
 
 
 @recipient_app.command("remove")
@@ -338,27 +348,24 @@ def remove_recipient(
     fingerprint: Annotated[str, typer.Argument(help="The recipient, as in keystead status.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Stop encrypting new backups to a recovery key.
 
     A removed key still opens the earlier backups. If it was stolen, see docs/how-to/incidents.md.
     """
-    _change_recipients(data, None, [fingerprint], as_json=as_json)
+    return _change_recipients(data, None, [fingerprint])
 
 
 def _change_recipients(
-    data: Path, new_key: Path | None, removed: list[str] | None, *, is_confirmed: bool = False, as_json: bool
-) -> NoReturn:
+    data: Path, new_key: Path | None, removed: list[str] | None, *, is_confirmed: bool = False
+) -> Result:
     from keystead.admin.backup.pods import recipients
     from keystead.admin.backup.settings import setup
+    from keystead.admin.backup.settings.key_changes import KeyChange
 
     if cluster := _get_cluster():
-        result = recipients.change_recipients(
-            cluster, new_key, removed, _DIALOG, is_confirmed=is_confirmed, as_json=as_json
-        )
-        _finish(result, as_json=as_json)
-    _finish(setup.change_recipients(data, new_key, removed, _DIALOG, is_confirmed=is_confirmed), as_json=as_json)
+        return recipients.change_keys(cluster, KeyChange.for_recipients(new_key, removed, yes=is_confirmed), _DIALOG)
+    return setup.change_recipients(data, new_key, removed, _DIALOG, is_confirmed=is_confirmed)
 
 
 @app.command("keygen")
@@ -369,12 +376,11 @@ def write_keys(
     ],
     output: Annotated[Path, typer.Option("--output", "-o", help="The file to write.")],
     new_recovery_key: AnotherKeyOption = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Write the file for --encrypt-with, with which an extra copy is encrypted for these recovery keys."""
     from keystead.admin.backup.files.keygen import write_keys_file
 
-    _finish(write_keys_file(recovery_key, output, _DIALOG, is_new_key_wanted=new_recovery_key), as_json=as_json)
+    return write_keys_file(recovery_key, output, _DIALOG, is_new_key_wanted=new_recovery_key)
 
 
 @app.command("write", hidden=True)
@@ -386,11 +392,11 @@ def write_requested(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> None:
 
 
 @app.command()
-def verify(archive: BackupFileArgument, *, as_json: JsonOption = False) -> None:
+def verify(archive: BackupFileArgument) -> Result:
     """Verify an unencrypted file of an earlier version. For all other backups, run a drill."""
     from keystead.admin.backup.files.commands import verify_backup
 
-    _finish(verify_backup(archive), as_json=as_json)
+    return verify_backup(archive)
 
 
 @app.command("continuous")
@@ -398,14 +404,13 @@ def stop_backups(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     off: Annotated[bool, typer.Option("--off", help="Stop the backups. The target is not changed.")] = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Stop the automatic backups with --off. Only keystead backup setup starts them."""
     if not off:
         raise UsageError("this command needs --off", f"to start backups, run {format_command('backup', 'setup')}")
     from keystead.admin.backup.settings.continuous import disable_continuous_backup
 
-    _finish(disable_continuous_backup(data, _DIALOG), as_json=as_json)
+    return disable_continuous_backup(data, _DIALOG)
 
 
 def restore(  # noqa: C901, PLR0913 - one for each option

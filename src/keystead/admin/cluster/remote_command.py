@@ -2,7 +2,7 @@
 
 import os
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, TypeAlias
@@ -62,10 +62,18 @@ class Result(Message, frozen=True):
 _Event: TypeAlias = Line | Question | PostRequest | Result
 
 
-def run_in_pod(cluster: Cluster, role: str, arguments: Sequence[str], paths: Collection[str], output: str) -> int:
+def run_in_pod(
+    cluster: Cluster,
+    role: str,
+    arguments: Sequence[str],
+    paths: Collection[str],
+    output: str,
+    take_line: Callable[[str], None] | None = None,
+) -> int:
     """Run a command beside a service, and return its exit status; raises OperatorError.
 
     ``paths`` are the arguments that name files, and ``output`` is the one of them that may be written.
+    ``take_line`` gets the standard output in place of the terminal.
     """
     output_path = _make_absolute(output) if output else None
     files = _read_files([_make_absolute(path) for path in paths], output_path)
@@ -74,12 +82,12 @@ def run_in_pod(cluster: Cluster, role: str, arguments: Sequence[str], paths: Col
     request = CommandRequest(cluster, [*arguments], [*paths], str(Path.cwd()), files, sys.stdin.isatty(), servers)
     with cluster.connect(pod.name, role) as pipe:
         pipe.send(request)
-        result = _follow_command(cluster, pipe)
+        result = _follow_command(cluster, pipe, take_line or terminal.print_lines)
     save_files(result.files, output_path)
     return result.status
 
 
-def _follow_command(cluster: Cluster, pipe: Pipe) -> Result:
+def _follow_command(cluster: Cluster, pipe: Pipe, take_line: Callable[[str], None]) -> Result:
     front_end = None
     with ExitStack() as stack:
         while True:
@@ -88,7 +96,7 @@ def _follow_command(cluster: Cluster, pipe: Pipe) -> Result:
                 case Line(text, is_message=True):
                     terminal.print_message_line(text)
                 case Line(text):
-                    terminal.print_lines(text)
+                    take_line(text)
                 case Question(text):
                     pipe.send(bool(terminal.confirm(text)))
                 case PostRequest() as request:

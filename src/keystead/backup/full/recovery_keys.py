@@ -1,7 +1,8 @@
-"""Recovery keys, which stay with operators, and the file in which a host lists them as recipients."""
+"""Recovery keys, which stay with operators, and the one record in which a host lists them as recipients."""
 
 import os
 import re
+from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
@@ -10,9 +11,9 @@ from typing import Final
 
 import msgspec
 
-from keystead.core.key_text import (
-    find_age_identities,
-)
+from keystead.core.backup.catalog import BackupPolicy
+from keystead.core.backup.notices import BackupChoices
+from keystead.core.key_text import find_age_identities
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host.arguments import parse_time
 from keystead.host.output_file import create_output_file
@@ -31,6 +32,8 @@ MAX_RECIPIENTS: Final = 16
 WRITER_DIRECTORY: Final = Path("backup-writer")
 """In the data directory. It is left out of backups, so that a finder of one cannot forge others."""
 KEYS_FILE: Final = WRITER_DIRECTORY / "keys"
+_OLD_CHANGE_FILE: Final = WRITER_DIRECTORY / "unfinished-change"
+"""Where version 0.12 keeps ``WriterKeys.unfinished``. Ends with 0.14."""
 _FINGERPRINT_BYTES: Final = 8
 _TAG_KEY_BYTES: Final = 32
 _CREATION_COMMENT_PATTERN: Final = re.compile(rb"# created: ([!-~]+)")
@@ -54,14 +57,23 @@ class Recipient:
         return compute_fingerprint(self.public_key)
 
 
+class UnfinishedChange(msgspec.Struct, frozen=True):
+    """A command that has begun to change the backups, and has not yet told the operator which keys to keep."""
+
+    former: BackupChoices
+    """The settings that the operator knows of."""
+    command: Sequence[str]
+
+
 class WriterKeys(msgspec.Struct, frozen=True):
-    """The settings of the backup writer."""
+    """The record of who may open new backups. Every other list of recipients is derived from it."""
 
     recipients: tuple[Recipient, ...] = ()
     root_secrets: bool | None = None
     """Whether backups have root secrets; None to include them unless the domain has a recovery member."""
     key_files: tuple[str, ...] = ()
     """The files from which the recipients were read, so that status can say if one is still there."""
+    unfinished: UnfinishedChange | None = None
 
     @property
     def fingerprints(self) -> tuple[str, ...]:
@@ -80,6 +92,11 @@ class WriterKeys(msgspec.Struct, frozen=True):
         for recipient in recipients:
             del recipient["created"]  # version 0.10 must compute the same value
         return sha256(msgspec.json.encode({"recipients": recipients, "root_secrets": self.root_secrets})).hex()
+
+    def derive_policy(self, policy: BackupPolicy) -> BackupPolicy:
+        """Return a policy with the copy for the coordinator, which must not read the tag keys or write the record."""
+        drilled = policy.drilled if set(policy.recipients) <= set(self.fingerprints) else ()
+        return msgspec.structs.replace(policy, keys_digest=self.digest, recipients=self.fingerprints, drilled=drilled)
 
 
 def compute_fingerprint(public_key: str) -> str:
@@ -132,8 +149,15 @@ def _parse_creation_time(content: bytes) -> int:
     return 0
 
 
-def load_or_create_recovery_key(path: Path, *backed_up_directories: Path) -> age.Identity:
-    """Return the recovery key in a file, and create the file if there is none; raises OperatorError.
+def load_or_create_recovery_key(path: Path) -> age.Identity:
+    """Return the first recovery key of a new domain, and create its file if there is none; raises OperatorError."""
+    identity = read_or_generate_recovery_key(path)
+    keep_recovery_key(path, identity, is_new=not os.path.lexists(path))
+    return identity
+
+
+def read_or_generate_recovery_key(path: Path, *backed_up_directories: Path) -> age.Identity:
+    """Return the recovery key in a file, or a new one if there is no file; raises OperatorError.
 
     The file must be outside ``backed_up_directories``.
     """
@@ -144,19 +168,21 @@ def load_or_create_recovery_key(path: Path, *backed_up_directories: Path) -> age
                 "choose a file elsewhere with --recovery-key",
             )
     if os.path.lexists(path):
-        identity = read_recovery_key(path)
-        print_message(f"using the existing recovery key {compute_fingerprint(identity.recipient)} in {path}")
-        return identity
-    seed = bytearray(age.SEED_BYTES)
-    SystemRandomness().fill(seed)
-    identity = age.Identity(bytes(seed), HostClock().now())
+        return read_recovery_key(path)
+    return age.Identity(SystemRandomness().generate_bytes(age.SEED_BYTES), HostClock().now())
+
+
+def keep_recovery_key(path: Path, identity: age.Identity, *, is_new: bool) -> None:
+    """Say which recovery key a command uses, and write the file of a new one; raises OperatorError."""
     fingerprint = compute_fingerprint(identity.recipient)
+    if not is_new:
+        print_message(f"using the existing recovery key {fingerprint} in {path}")
+        return
     created = datetime.fromtimestamp(identity.created / 1000, UTC).isoformat(timespec="milliseconds")
     text = f"# Keystead recovery key {fingerprint}\n# created: {created}\n"
     text += f"# public key: {identity.recipient}\n{identity.format()}\n"
     write_secret_file(path, text.encode())
     print_message(f"created the recovery key {fingerprint} in {path}")
-    return identity
 
 
 def write_secret_file(path: Path, content: bytes) -> None:
@@ -175,8 +201,20 @@ def read_writer_keys(path: Path) -> WriterKeys:
         raise OperatorError(f"{path} is damaged", "delete the file, and set up backups again") from None
 
 
+def read_record(data: Path) -> WriterKeys:
+    """Return the record of a data directory, which is empty before the first setup; raises OperatorError, OSError."""
+    keys = read_writer_keys(data / KEYS_FILE)
+    with suppress(FileNotFoundError, msgspec.DecodeError):
+        unfinished = msgspec.json.decode(read_regular_file(data / _OLD_CHANGE_FILE), type=UnfinishedChange)
+        return msgspec.structs.replace(keys, unfinished=unfinished)
+    return keys
+
+
 def write_writer_keys(data: Path, keys: WriterKeys) -> None:
-    """Replace the writer's settings in a data directory; raises OSError."""
+    """Replace the record of a data directory; raises OSError."""
     # Under 'keystead up', the writer runs as the directory's owner. In a pod, this call creates the directory.
     with act_as_owner(data) if presence.exists(data) else nullcontext():
-        HostDisk(data / KEYS_FILE.parent).write(KEYS_FILE.name, msgspec.json.encode(keys))
+        disk = HostDisk(data / WRITER_DIRECTORY)
+        disk.write(KEYS_FILE.name, msgspec.json.encode(keys))
+        if presence.exists(data / _OLD_CHANGE_FILE):
+            disk.unlink(_OLD_CHANGE_FILE.name)

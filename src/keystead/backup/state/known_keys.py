@@ -19,7 +19,7 @@ _USUAL_FILES: Final = ("recovery.key", "~/recovery.key")
 def list_known_fingerprints(data: Path) -> set[str]:
     """Return the host's recipients, or the key with which it was restored; raises OSError, OperatorError."""
     choices = continuous_files.read_own_notices(data).choices
-    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    keys = recovery_keys.read_record(data)
     return {*keys.fingerprints, *(() if choices is None else choices.recipients)}
 
 
@@ -46,7 +46,7 @@ def add_key_file(keys: recovery_keys.WriterKeys, file: Path) -> recovery_keys.Wr
 def remember_key_file(data: Path, file: Path) -> None:
     """Have a host with automatic backups look in one more place for a recovery key that was left on it."""
     with suppress(OSError, OperatorError):  # a drill also works on a full or read-only disk
-        keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+        keys = recovery_keys.read_record(data)
         if keys.recipients and (changed := add_key_file(keys, file)) != keys:
             recovery_keys.write_writer_keys(data, changed)
 
@@ -54,7 +54,7 @@ def remember_key_file(data: Path, file: Path) -> None:
 def find_keys_on_host(data: Path) -> list[Path]:
     """Return the files that still hold a recovery key of this host; none if this user may not read its settings."""
     try:
-        recorded = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).key_files
+        recorded = recovery_keys.read_record(data).key_files
         known = list_known_fingerprints(data)
     except OSError, OperatorError:
         return []

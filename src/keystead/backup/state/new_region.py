@@ -33,6 +33,6 @@ def inherit_backups(first: Path, region: Path) -> None:
     )
     if settings.s3 is None:
         Path(settings.target, settings.place.stream_id).mkdir(mode=0o700)
-    recovery_keys.write_writer_keys(region, recovery_keys.read_writer_keys(first / recovery_keys.KEYS_FILE))
+    recovery_keys.write_writer_keys(region, replace(recovery_keys.read_record(first), unfinished=None))
     continuous_files.write_state_file(region, state_files.SETTINGS_FILE, settings)
     continuous_files.write_policy(region, replace(policy, drilled=(), order=""))

@@ -35,7 +35,7 @@ def read_backup_plan(data: Path) -> BackupPlan | None:
     settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
     if policy is None or settings is None:
         return None
-    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    keys = recovery_keys.read_record(data)
     s3 = settings.s3
     certificates = read_bucket_certificates(s3)
     if s3 is not None and certificates is not None:

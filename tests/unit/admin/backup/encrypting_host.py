@@ -1,7 +1,6 @@
 """The host of ``shipping_host``, whose full backups are encrypted, and are restored from its target."""
 
 import asyncio
-import os
 import sqlite3
 from contextlib import closing
 from functools import partial
@@ -51,7 +50,7 @@ class EncryptingHost(Host):
         file = self.stream / full_files.format_backup_name(start.segment.number, len(self.backups) + 1)
         request = full_files.WriterRequest(file.name, HostClock().now(), self.files.hash_domain_files(), start)
         keys = recovery_keys.add_recipient(recovery_keys.WriterKeys(root_secrets=False), RECOVERY_KEY)
-        backup_id = os.urandom(16).hex()
+        backup_id = f"{len(self.backups):032x}"
         with TemporaryDirectory() as work, open_directory(Path(work)) as work_fd:
             create.copy_repository(self.data, Path(work, "database"))
             source = writer.BackupSource(keys, self._fill_copy, Path(work))

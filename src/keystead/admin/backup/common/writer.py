@@ -188,7 +188,7 @@ def _write_host_backup(
         create.complete_copy(data, *copy, root_slots=root_slots)
         return prove_backup
 
-    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    keys = recovery_keys.read_record(data)
     source = BackupSource(keys, fill_copy, data / recovery_keys.WRITER_DIRECTORY)
     return write_backup(data, backup_id, request, database, directory_fd, source)
 

@@ -23,7 +23,7 @@ from keystead.admin.backup.files.destination import (
     refuse_recovery_key_inside,
     wait_for_turn,
 )
-from keystead.admin.backup.settings import replaced_keys, setup
+from keystead.admin.backup.settings import key_evidence, setup
 from keystead.admin.backup.status import automatic_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.backup.full import create, old_copies, recovery_keys
@@ -96,7 +96,7 @@ def _choose_keys(data: Path, keys_file: Path | None, destination: Destination) -
     keys = _read_host_keys(data) if keys_file is None else recovery_keys.read_writer_keys(keys_file)
     if not keys.recipients:
         raise NotFoundError(f"there are no recipients in {keys_file}", "create that file with keystead backup keygen")
-    if replaced := sorted(replaced_keys.list_replaced_keys(data).intersection(keys.fingerprints)):
+    if replaced := sorted(key_evidence.list_replaced_keys(data).intersection(keys.fingerprints)):
         keygen = format_command("backup", "keygen", "--recovery-key", "FILE", "--output", "new.keys")
         raise ForbiddenError(
             f"nothing was written, because the recovery key {' and '.join(replaced)} has been replaced",
@@ -110,7 +110,7 @@ def _choose_keys(data: Path, keys_file: Path | None, destination: Destination) -
 def _read_host_keys(data: Path) -> WriterKeys:
     """Return a region's recovery keys. An additional region without any has those of the first."""
     for directory in (data, find_shared_services_directory(data)):
-        keys = recovery_keys.read_writer_keys(directory / recovery_keys.KEYS_FILE)
+        keys = recovery_keys.read_record(directory)
         if keys.recipients:
             return keys
     keygen = format_command("backup", "keygen", "--recovery-key", "recovery.key", "--output", "copy.keys")

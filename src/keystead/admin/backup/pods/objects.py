@@ -90,8 +90,13 @@ def build_writer_secret(secret: keys.WriterSecret) -> dict[str, Any]:
 def load_recovery_key(file: Path, dialog: Dialog) -> age.Identity:
     """Read or create a recovery key, and say where it belongs; raises OperatorError."""
     identity = recovery_keys.load_or_create_recovery_key(file)
+    warn_about_recovery_key(file, dialog)
+    return identity
+
+
+def warn_about_recovery_key(file: Path, dialog: Dialog) -> None:
+    """Say what a recovery key opens, and where it belongs."""
     dialog.report_progress(
         f"keep two copies of {file} outside the cluster, and apart from the backups",
         "no backup can be restored without it. It opens everything in the backups, without a quorum",
     )
-    return identity

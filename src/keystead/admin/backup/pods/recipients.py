@@ -1,36 +1,37 @@
 """``keystead --namespace NAME backup setup`` and ``recipient``. Recovery keys stay on the operator's computer."""
 
 import dataclasses
-import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from msgspec.structs import replace
+import msgspec
+from msgspec.structs import asdict, replace
 
 from keystead.admin.backup.common.result_builder import ResultBuilder
 from keystead.admin.backup.pods import keys, objects
-from keystead.admin.backup.settings import recovery_key_guard
+from keystead.admin.backup.settings import setup
+from keystead.admin.backup.settings.key_changes import KeyChange
 from keystead.admin.backup.settings.setup import SetupOptions
+from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Message
 from keystead.admin.cluster.pod_facts import collect_pod_facts
 from keystead.admin.cluster.remote_command import run_in_pod
-from keystead.backup.full import recovery_keys
 from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.state.continuous_files import read_policy
 from keystead.backup.state.state_files import decode_state_file
+from keystead.core.backup.recipients import Evidence
 from keystead.core.failures import FailureCode
 from keystead.core.protocols.monitoring import MonitoringReport
-from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UnreachableError, UsageError
+from keystead.errors import ForbiddenError, FormatError, OperatorError, UnreachableError, UsageError
 from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import pods
 from keystead.host.exit_status import ExitStatus
 from keystead.host.waiting import poll
 from keystead.output.result import Dialog, Remark, Result
-from keystead.primitives import age
 
 _ROLES_WITH_PINS: Final = (service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE)
 _SECRET_TIMEOUT_SECONDS: Final = 150
@@ -66,72 +67,50 @@ class KeyChangeRecord(Message, frozen=True):
     """When the former recipients were created."""
 
 
-def set_up_backups(cluster: Cluster, options: SetupOptions, dialog: Dialog, *, as_json: bool) -> Result:
+class CurrentBackupRequest(Message, frozen=True):
+    """Asks for the last backup, if it is current and nothing is wrong with the backups."""
+
+
+def set_up_backups(cluster: Cluster, options: SetupOptions, dialog: Dialog) -> Result:
     """Pin the recipients on every volume, and take a backup; raises OperatorError."""
     if options.target or options.s3_settings or options.keep or options.keep_days is not None:
         raise UsageError(
             "on Kubernetes, the target and the retention are values of the chart",
             "omit --to, --s3-settings, --keep and --keep-days; see docs/how-to/kubernetes-backup.md",
         )
+    change = KeyChange.for_setup(
+        options.recovery_key, is_new_key_wanted=options.is_new_key_wanted, root_secrets=options.root_secrets
+    )
+    return change_keys(cluster, change, dialog)
+
+
+def change_keys(cluster: Cluster, change: KeyChange, dialog: Dialog) -> Result:
+    """Change the record in the Secret, derive every volume's pin from it, and take a backup; raises OperatorError."""
     secret, pins = _read_secret(cluster), _read_all_pins(cluster)
-    chosen = _select_pinned_keys(secret, pins)
-    if (file := options.recovery_key) is not None:
-        has_key = bool(secret.keys.recipients) or any(pins.values())
-        if has_key and not os.path.lexists(file) and not options.is_new_key_wanted:
-            raise ForbiddenError(
-                f"there is no file {file}, but this installation already has a recovery key",
-                "give --recovery-key the key from your safe place, or add --new-recovery-key if you want another one",
-            )
-        identity = objects.load_recovery_key(file, dialog)
-        if not options.is_new_key_wanted:
-            _refuse_replaced_key(cluster, identity, chosen, dialog, override="add --new-recovery-key")
-        chosen = recovery_keys.add_recipient(chosen, identity)
-    elif chosen != secret.keys:
+    record = _select_pinned_keys(secret, pins)
+    if record != secret.keys and not (change.request.given or change.request.removed):
         raise ForbiddenError(
             f"the Secret {keys.SECRET_NAME} differs from what the modules have pinned",
             "find out who changed it, and repeat this with --recovery-key",
         )
-    if options.root_secrets is not None:
-        chosen = replace(chosen, root_secrets=options.root_secrets)
-    return _use_keys(cluster, secret, chosen, list(pins), dialog, as_json=as_json)
+    replaced = _ask_coordinator(cluster, ReplacedKeysRequest(record.fingerprints), frozenset[str])
+    evidence = Evidence(has_key=any(pins.values()), known=frozenset(secret.keys.fingerprints), replaced=replaced)
+    chosen = change.approve(record, evidence, dialog).apply(record, evidence)
+    is_pinned = all(pin == secret.build_pin(pods.parse_pod_name(name)) for name, pin in pins.items())
+    if chosen == secret.keys and is_pinned and not secret.is_changing and change.request.given not in replaced:
+        (current,) = _ask_coordinator(cluster, CurrentBackupRequest(), tuple[StoredBackupReport | None])
+        if current is not None and tuple(current.recipients) == chosen.fingerprints:
+            lines = [setup.describe_recipients(chosen, is_unchanged=True), setup.describe_stored_backup(current)]
+            return Result(report=asdict(current) | {"further_regions": []}, changed=False, lines=lines)
+    if change.file is not None:
+        objects.warn_about_recovery_key(change.file, dialog)
+    return replace(_use_keys(cluster, secret, chosen, list(pins), dialog), changed=True)
 
 
-def change_recipients(
-    cluster: Cluster,
-    new_key: Path | None,
-    removed: list[str] | None,
-    dialog: Dialog,
-    *,
-    is_confirmed: bool = False,
-    as_json: bool,
-) -> Result:
-    """Add a recovery key, remove recipients (all others for None), or both; raises OperatorError."""
-    secret, pins = _read_secret(cluster), _read_all_pins(cluster)
-    known = secret.keys.fingerprints
-    unknown = set(removed or ()) - set(known)
-    if unknown and not secret.is_changing:  # the unfinished command may have removed it
-        raise NotFoundError(f"there is no recipient {min(unknown)}", f"choose one of {', '.join(known)}")
-    leaving = known if removed is None else removed
-    pinned = _select_pinned_keys(secret, pins)
-    chosen = replace(pinned, recipients=tuple(entry for entry in pinned.recipients if entry.fingerprint not in leaving))
-    if new_key is not None:
-        identity = objects.load_recovery_key(new_key, dialog)
-        if not is_confirmed:
-            _refuse_replaced_key(cluster, identity, pinned, dialog, override="add --yes")
-        chosen = recovery_keys.add_recipient(chosen, identity)
-    return _use_keys(cluster, secret, chosen, list(pins), dialog, as_json=as_json)
-
-
-def _refuse_replaced_key(
-    cluster: Cluster, identity: age.Identity, pinned: WriterKeys, dialog: Dialog, *, override: str
-) -> None:
-    fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
+def _ask_coordinator[T](cluster: Cluster, request: Message, answer: type[T]) -> T:
     coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
     with cluster.connect(coordinator.name, service_names.COORDINATOR_SERVICE) as pipe:
-        replaced = pipe.call(ReplacedKeysRequest(pinned.fingerprints), set[str])
-    if fingerprint in replaced:
-        sign = recovery_key_guard.describe_removal(fingerprint)
-        recovery_key_guard.confirm_replaced_key(sign, set(pinned.fingerprints) - replaced, dialog, override=override)
+        return pipe.call(request, answer)
 
 
 def pin_new_volumes(cluster: Cluster, dialog: Dialog) -> None:
@@ -151,16 +130,8 @@ def pin_new_volumes(cluster: Cluster, dialog: Dialog) -> None:
 
 
 def _use_keys(
-    cluster: Cluster,
-    former: keys.WriterSecret,
-    chosen: WriterKeys,
-    names: Sequence[str],
-    dialog: Dialog,
-    *,
-    as_json: bool,
+    cluster: Cluster, former: keys.WriterSecret, chosen: WriterKeys, names: Sequence[str], dialog: Dialog
 ) -> Result:
-    if not chosen.recipients:
-        raise UsageError("backups need at least one recovery key", "name its file with --recovery-key")
     coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
     is_changing = former.is_changing or (bool(former.keys.recipients) and former.keys != chosen)
     secret = dataclasses.replace(former.replace_keys(chosen), is_changing=is_changing)
@@ -168,8 +139,7 @@ def _use_keys(
     cluster.apply([objects.build_writer_secret(secret)], "--dry-run=server")
     # First, because a command that is repeated after an interruption may no longer see what was removed.
     removed = sorted(set(former.keys.fingerprints) - set(chosen.fingerprints))
-    with cluster.connect(coordinator.name, service_names.COORDINATOR_SERVICE) as pipe:
-        pipe.call(KeyChangeRecord(removed, chosen.fingerprints, former.keys.dates), bool)
+    _ask_coordinator(cluster, KeyChangeRecord(removed, chosen.fingerprints, former.keys.dates), bool)
     if is_changing:
         cluster.apply([objects.build_writer_secret(dataclasses.replace(former, is_changing=True))])
     try:
@@ -187,23 +157,35 @@ def _use_keys(
         for fingerprint in removed:
             warning = f"{fingerprint} is no longer a recipient, but still opens the backups that were made for it"
             builder.add_remarks([Remark(warning)])
-        builder.add(_finish_with_backup(cluster, coordinator.name, secret, as_json=as_json))
+        builder.add(_finish_with_backup(cluster, coordinator.name, secret))
     return builder.result
 
 
-def _finish_with_backup(cluster: Cluster, pod: str, secret: keys.WriterSecret, *, as_json: bool) -> Result:
-    """Have the pod take a backup. The pod prints it, so the result has no report."""
+def _finish_with_backup(cluster: Cluster, pod: str, secret: keys.WriterSecret) -> Result:
     digest = secret.public_keys.digest
     if problem := _deliver_secret(cluster, pod, WaitRequest(digest)):
         raise UnreachableError(f"no backup was taken: {problem}", "correct that, and repeat this command")
-    status = run_in_pod(cluster, service_names.COORDINATOR_SERVICE, ["backup", "now", *["--json"] * as_json], (), "")
+    result = _take_backup(cluster)
     # After a failure, the operator may believe that the old key still opens new backups.
-    if secret.is_changing and status in {ExitStatus.DONE, ExitStatus.WAITING}:  # the latter only lacks a pod
+    if result.status not in {ExitStatus.DONE, ExitStatus.WAITING}:  # the latter only lacks a pod
+        return result
+    if secret.is_changing:
         cluster.apply([objects.build_writer_secret(dataclasses.replace(secret, is_changing=False))])
         if _deliver_secret(cluster, pod, WaitRequest(digest, is_finished=True)):
             delay = "the change is finished, but the status says so only once the kubelet has updated the Secret"
-            return Result(remarks=[Remark(delay)], status=ExitStatus(status))
-    return Result(status=ExitStatus(status) if status in set(ExitStatus) else ExitStatus.FAILED)
+            result = replace(result, remarks=[Remark(delay)])
+    return replace(result, lines=[setup.describe_recipients(secret.keys, is_unchanged=False), *result.lines])
+
+
+def _take_backup(cluster: Cluster) -> Result:
+    printed: list[str] = []
+    status = run_in_pod(cluster, service_names.COORDINATOR_SERVICE, ["backup", "now", "--json"], (), "", printed.append)
+    result = Result(status=ExitStatus(status) if status in set(ExitStatus) else ExitStatus.FAILED)
+    with suppress(msgspec.DecodeError):  # the pod has said why there is no backup
+        stored = msgspec.json.decode("".join(printed), type=StoredBackupReport)
+        report = asdict(stored) | {"further_regions": []}
+        return replace(result, report=report, lines=[setup.describe_stored_backup(stored)])
+    return result
 
 
 def _deliver_secret(cluster: Cluster, pod: str, request: WaitRequest) -> str:
@@ -242,6 +224,11 @@ def _select_pinned_keys(secret: keys.WriterSecret, pins: Mapping[str, keys.Pin |
 def _exchange_pin(cluster: Cluster, pod: str, pin: keys.Pin | None = None) -> keys.Pin | None:
     with cluster.connect(pod, pods.BACKUP_SERVICE) as pipe:
         return pipe.call(PinRequest(pin), tuple[keys.Pin | None])[0]
+
+
+def read_current_backup(data: Path) -> StoredBackupReport | None:
+    """Answer a ``CurrentBackupRequest`` in the coordinator's pod."""
+    return None if _read_writers_report().problem else setup.find_current_backup(data)
 
 
 def wait_for_writer(data: Path, request: WaitRequest) -> str:

@@ -161,19 +161,13 @@ class WriterService:
     def _apply_policy(self, secret: keys.WriterSecret) -> None:
         public = secret.public_keys
         command_data = self._root / pods.COMMAND_DATA_DIRECTORY.relative_to("/")
-        if recovery_keys.read_writer_keys(command_data / recovery_keys.KEYS_FILE) != public:
+        if recovery_keys.read_record(command_data) != public:
             recovery_keys.write_writer_keys(command_data, public)
         # The coordinator takes a backup whenever this differs from the digest of its last one.
         digest = f"{public.digest} outdated" if self._is_outdated(secret) else public.digest
         former = continuous_files.read_policy(self._data) or BackupPolicy("", ())
-        policy = replace(
-            former,
-            keys_digest=digest,
-            recipients=public.fingerprints,
-            drilled=former.drilled if set(former.recipients) <= set(public.fingerprints) else (),
-            keep=self._values.keep,
-            keep_days=self._values.keep_days,
-        )
+        retention = replace(former, keep=self._values.keep, keep_days=self._values.keep_days)
+        policy = replace(public.derive_policy(retention), keys_digest=digest)
         if policy != former:
             continuous_files.write_policy(self._data, policy)
 

@@ -254,18 +254,20 @@ def disable_continuous_backup(data: Path, dialog: Dialog) -> Result:
     """Stop uploading changes, and delete the backup's encryption key and credentials. The target is not changed."""
     _require_installation(data)
     has_units = continuous_units.check_whether_systemd_runs_services(data)
+    further = regions.list_further_regions(data)
+    settings = Path(service_names.COORDINATOR_SERVICE, state_files.SETTINGS_FILE)
+    was_on = any(presence.exists(region / settings) or read_policy(region) for region in (data, *further))
     with ResultBuilder(dialog) as builder:
         _stop_backups(data, builder)
-        regions.apply_to_regions(regions.list_further_regions(data), _stop_backups, builder)
+        regions.apply_to_regions(further, _stop_backups, builder)
         if has_units:
             continuous_units.uninstall_units()
-        builder.add(Result(report=ContinuousBackupSetup(), lines=["continuous backup is off"]))
-    return builder.result
+        verdict = "continuous backup is off" if was_on else "continuous backup is already off"
+        builder.add(Result(report=ContinuousBackupSetup(), lines=[verdict]))
+    return replace(builder.result, changed=was_on)
 
 
 def _stop_backups(data: Path, builder: ResultBuilder) -> None:
-    if not presence.exists(data / service_names.COORDINATOR_SERVICE / state_files.SETTINGS_FILE):
-        builder.add_remarks([Remark("continuous backup was already off")])
     predecessors.record_original(data)
     # When backups are set up again, the original must still know which directories it has left.
     kept = state_files.NOTICE_FILES if read_foreign_origin(data) is None else frozenset()

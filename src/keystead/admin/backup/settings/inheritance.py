@@ -6,16 +6,17 @@ It is an early step of long commands, so its warnings go to the dialog.
 
 import dataclasses
 from collections.abc import Collection, Sequence
-from functools import reduce
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.admin.backup.common import predecessors
 from keystead.admin.backup.common.replay_options import open_target_of_other_host
 from keystead.admin.backup.common.result_builder import report_remarks
 from keystead.admin.backup.common.time_limit import call_in_time
-from keystead.admin.backup.settings import continuous, continuous_units, notices, recovery_key_guard, setup
+from keystead.admin.backup.settings import continuous, continuous_units, key_evidence, notices, setup
+from keystead.admin.backup.settings.key_changes import KeyChange
 from keystead.admin.backup.settings.stream_directory import create_stream_directory, suggest_permissions
 from keystead.backup.full import recovery_keys
 from keystead.backup.full.recovery_keys import Recipient, WriterKeys
@@ -24,6 +25,7 @@ from keystead.backup.state.plan import BackupPlan, read_backup_plan
 from keystead.backup.state.state_files import BackupSettings, S3Settings
 from keystead.backup.target.locations import open_target
 from keystead.core.backup.catalog import BackupPolicy
+from keystead.core.backup.recipients import Request
 from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable
 from keystead.host import open_directories
 from keystead.host.advice import format_command
@@ -52,7 +54,7 @@ def export_backups(data: Path) -> InheritedBackups | None:
         raise ForbiddenError(origin.describe_copy(), f"follow {format_command('status', data=data)}")
     # A reverted host may still list a recovery key that was stolen.
     notices.require_current_settings(data)
-    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    keys = recovery_keys.read_record(data)
     return InheritedBackups(plan, keys.recipients, predecessors.read_predecessors(data), settings.place.stream_id)
 
 
@@ -74,10 +76,15 @@ def enable_restored_backups(data: Path, plan: BackupPlan, identities: Sequence[a
     """
     predecessors.record_original(data)
     override = f"run: {_format_setup_command(data, plan, '--recovery-key', 'FILE', '--new-recovery-key')}"
+    keys = WriterKeys(root_secrets=plan.root_secrets)
     with open_target_of_other_host(plan.target, plan.s3, plan.ca_certificates) as target:
         for identity in identities:
-            recovery_key_guard.refuse_replaced_key(data, identity, target, dialog, override=override)
-    keys = reduce(recovery_keys.add_recipient, identities, WriterKeys(root_secrets=plan.root_secrets))
+            evidence = key_evidence.collect_evidence(data, key_evidence.try_key(data, identity, target, dialog))
+            # The operator may give further keys, which are new to the domain and to its lost hosts.
+            evidence = replace(evidence, has_key=False, on_all_hosts=None)
+            given = recovery_keys.compute_fingerprint(identity.recipient)
+            change = KeyChange(Request(given=given, override=override), identity)
+            keys = change.approve(keys, evidence, dialog).apply(keys, evidence)
     return _enable_backups(data, plan, keys, predecessors.read_predecessors(data), dialog, is_restored=True)
 
 
@@ -107,7 +114,7 @@ def _enable_backups(
     problem = _prepare_target(data, settings, known_streams, dialog, is_restored=is_restored)
     policy = continuous_files.read_policy(data)
     if former is None or policy is None:
-        policy = BackupPolicy(keys.digest, keys.fingerprints, keep=plan.keep, keep_days=plan.keep_days)
+        policy = keys.derive_policy(BackupPolicy("", (), keep=plan.keep, keep_days=plan.keep_days))
         # The admitting host has audited its recipients, and the domain may not accept this host's trail yet.
         store_keys = setup.store_keys if is_restored else recovery_keys.write_writer_keys
         store_keys(data, keys)
@@ -129,7 +136,7 @@ def _enable_backups(
 
 def _has_other_backups(data: Path, settings: BackupSettings, plan: BackupPlan, keys: WriterKeys) -> bool:
     """Whether an operator has chosen otherwise on this host, perhaps by removing a recovery key that was stolen."""
-    own = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE).fingerprints
+    own = recovery_keys.read_record(data).fingerprints
     return settings.target != plan.target or (bool(own) and set(own) != set(keys.fingerprints))
 
 

@@ -11,12 +11,12 @@ from keystead.admin.backup.common import predecessors
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import survey_target
 from keystead.admin.backup.settings import notices
-from keystead.backup.full.recovery_keys import WriterKeys, compute_fingerprint
+from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.state import continuous_files
 from keystead.backup.state.state_files import SETTINGS_FILE, BackupSettings
 from keystead.core.backup.catalog import BackupPolicy
 from keystead.core.backup.notices import BackupChoices, Notice
-from keystead.errors import ForbiddenError, PeerUnavailable
+from keystead.errors import PeerUnavailable
 from keystead.output.formatting import format_command
 from keystead.output.result import Remark
 from keystead.primitives import age
@@ -34,33 +34,24 @@ def check_for_revert(data: Path, target: ReplayOptions) -> Notice | None:
     return newer
 
 
-def drop_outdated_choices(
-    newer: Notice, keys: WriterKeys, policy: BackupPolicy, identity: age.Identity
-) -> tuple[WriterKeys, BackupPolicy]:
-    """Return the settings without anything that operators may have revoked; raises ForbiddenError for such a key.
+def drop_outdated_choices(newer: Notice, keys: WriterKeys, policy: BackupPolicy) -> tuple[WriterKeys, BackupPolicy]:
+    """Return the settings without the root secrets and the short retention that operators may have given up.
 
     Anyone with a backup and its recovery key can forge a notice, so only settings that expose less or keep more are
     taken from it.
     """
     later = newer.choices
-    fingerprint = compute_fingerprint(identity.recipient)
-    if later.recipients and fingerprint in set(keys.fingerprints) - set(later.recipients):
-        raise ForbiddenError(
-            f"the recovery key {fingerprint} was removed before this host went back in time",
-            f"give --recovery-key the file of {' or '.join(later.recipients)}, or a new file with --new-recovery-key",
-        )
-    if newer.end is not None:  # further removals are recorded in a stream that this host cannot read
-        keys = replace(keys, recipients=())
+    if newer.end is not None:
         policy = replace(policy, drilled=())
     if later.root_secrets is False:
         keys = replace(keys, root_secrets=False)
     return keys, replace(policy, keep=max(policy.keep, later.keep), keep_days=max(policy.keep_days, later.keep_days))
 
 
-def record_abandoned_streams(data: Path, target: ReplayOptions, identity: age.Identity) -> None:
+def record_abandoned_streams(data: Path, newer: Notice, target: ReplayOptions, identity: age.Identity | None) -> None:
     """Record the streams that the host wrote before the revert, so that a restore from one of them finds a gap."""
     former = continuous_files.read_state_file(data, SETTINGS_FILE, BackupSettings)
-    if former is not None and continuous_files.read_foreign_origin(data) is None:
+    if newer.end is not None and identity and former and continuous_files.read_foreign_origin(data) is None:
         with suppress(OSError, PeerUnavailable):  # the next step reports an unusable target
             followers = survey_target(target, identity).find_followers(former.place.stream_id)
             predecessors.record_predecessors(data, followers)

@@ -3,30 +3,24 @@
 import asyncio
 import socket
 import time
-from collections.abc import Callable, Iterator
-from contextlib import chdir
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import chdir, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.audit.principal_commands import open_audit_trail_for_command
 from keystead.admin.backup.common import advice, regions, unfinished_change, ways
-from keystead.admin.backup.common.omissions import describe_omissions
+from keystead.admin.backup.common.omissions import describe_lacking_parts, describe_omissions
 from keystead.admin.backup.common.replay_options import ReplayOptions
-from keystead.admin.backup.common.result_builder import ResultBuilder
+from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.backup.common.writer import includes_root_secrets
-from keystead.admin.backup.settings import (
-    continuous,
-    continuous_units,
-    notices,
-    recovery_key_guard,
-    replaced_keys,
-    reverted_setup,
-)
+from keystead.admin.backup.settings import continuous, continuous_units, key_evidence, notices, reverted_setup
+from keystead.admin.backup.settings.key_changes import KeyChange
 from keystead.admin.backup.status import automatic_status, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
@@ -36,10 +30,12 @@ from keystead.backup.full import create
 from keystead.backup.full import recovery_keys as keys_file
 from keystead.backup.full.recovery_keys import WriterKeys
 from keystead.backup.state import continuous_files, full_files, state_files
-from keystead.backup.state.known_keys import add_key_file
-from keystead.backup.state.state_files import BackupSettings
+from keystead.backup.state.known_keys import remember_key_file
+from keystead.backup.state.state_files import BackupSettings, S3Settings
 from keystead.backup.target.locations import open_stream
 from keystead.core.backup.catalog import BackupEntry, BackupPolicy, Proof
+from keystead.core.backup.notices import Notice
+from keystead.core.backup.recipients import Evidence
 from keystead.core.backup.ways_back import Backup, WayKind, find_ways_back, has_way
 from keystead.core.failures import Failure
 from keystead.errors import (
@@ -48,7 +44,6 @@ from keystead.errors import (
     OperatorError,
     PeerUnavailable,
     UnreachableError,
-    UsageError,
 )
 from keystead.host import service_names
 from keystead.host.data_directory import (
@@ -60,7 +55,7 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Dialog, Remark, Result
-from keystead.primitives import age, presence
+from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.transport.unix import is_listening, parse_socket_path
 
@@ -101,21 +96,20 @@ class SetupOptions(msgspec.Struct, frozen=True, kw_only=True):
             words.append("--with-root-slots" if self.root_secrets else "--without-root-slots")
         return [*words, "--new-recovery-key"] if self.is_new_key_wanted else words
 
+    def apply_retention(self, policy: BackupPolicy) -> BackupPolicy:
+        """Return a policy with the retention that these options choose."""
+        keep_days = policy.keep_days if self.keep_days is None else self.keep_days
+        return replace(policy, keep=self.keep or policy.keep, keep_days=keep_days)
 
-class _GivenKey(NamedTuple):
-    """A recovery key, which is read only once because its file may be a pipe."""
 
-    file: Path
-    identity: age.Identity
+class _Change(msgspec.Struct, frozen=True):
+    """A command that the operator has approved, for each region of the host."""
 
-    @property
-    def fingerprint(self) -> str:
-        """The short name of the key."""
-        return keys_file.compute_fingerprint(self.identity.recipient)
-
-    def add_to(self, keys: WriterKeys) -> WriterKeys:
-        """Return the settings with this key among the recipients."""
-        return add_key_file(keys_file.add_recipient(keys, self.identity), self.file)
+    keys: KeyChange
+    evidence: Evidence
+    options: SetupOptions | None = None
+    """None if only the recovery keys change. Each region then keeps its target."""
+    s3: S3Settings | None = None
 
 
 def set_up_backups(data: Path, options: SetupOptions, dialog: Dialog) -> Result:
@@ -125,18 +119,117 @@ def set_up_backups(data: Path, options: SetupOptions, dialog: Dialog) -> Result:
     continuous.require_usable_target(data, options.target, options.s3_settings, has_units=has_units)
     _require_running_coordinator(data)
     target = ReplayOptions(options.target, continuous.read_s3_settings(options.s3_settings))
-    key = _load_setup_key(data, options, target, dialog)
-    action = partial(_set_up_region, options=options, target=target, key=key, has_units=has_units)
+    keys = KeyChange.for_setup(
+        options.recovery_key,
+        find_shared_services_directory(data),
+        Path(options.target),
+        is_new_key_wanted=options.is_new_key_wanted,
+        root_secrets=options.root_secrets,
+    )
+    newer = reverted_setup.check_for_revert(data, target)
+    evidence, record = _collect_evidence(data, keys, target, dialog), _read_choices(data)[0]
+    change = _Change(keys.approve(record, replace(evidence, newer=newer), dialog), evidence, options, target.s3)
+    if options.is_new_key_wanted and not record.recipients:
+        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
+        dialog.report_progress(
+            "warning: an earlier recovery key does not open this host's backups", f"to add it: {adding}"
+        )
     with ResultBuilder(dialog) as builder:
         directories = [data, *regions.choose_regions_for_target(data, options.target, builder)]
+        if unchanged := _describe_unchanged(directories, change, "automatic backups are already set up like this"):
+            return replace(unchanged, remarks=builder.result.remarks)
         for region in directories:
             _apply_retention_to_failing_target(region, options, dialog)
-        with unfinished_change.track_change(directories, options.list_words(), builder):
-            is_finished = _change_regions(directories, action, key, builder)
+        is_finished = _change_regions(directories, change, options.list_words(), builder)
         builder.add(describe_omissions(data))
         if is_finished and presence.is_dir(data / OBJECT_STORE_DIRECTORY):
             builder.add_remarks([Remark("backups do not contain stored objects; see docs/how-to/store-objects.md")])
-    return builder.result
+    return replace(builder.result, changed=True)
+
+
+def change_recipients(
+    data: Path, new_key: Path | None, removed: list[str] | None, dialog: Dialog, *, is_confirmed: bool = False
+) -> Result:
+    """Add a recovery key, remove recipients, or both, and take a backup, in each region; raises OperatorError.
+
+    ``removed`` lists fingerprints, and is None to remove all others. ``is_confirmed`` accepts a key that was replaced.
+    """
+    _require_working_backups(data)
+    directories = [data, *regions.list_regions_with_backups(data)]
+    for region in directories:
+        _list_stored_backups(region)
+    settings, record = _require_settings(data), keys_file.read_record(data)
+    backed_up = (find_shared_services_directory(data), Path(settings.target))
+    keys = KeyChange.for_recipients(new_key, removed, *backed_up, yes=is_confirmed)
+    evidence = _collect_evidence(data, keys, ReplayOptions(settings.target, settings.s3), dialog)
+    change = _Change(keys.approve(record, evidence, dialog), evidence)
+    if unchanged := _describe_unchanged(directories, change, describe_recipients(record, is_unchanged=True)):
+        return unchanged
+    former = set().union(*map(_list_former_recipients, directories))
+    with ResultBuilder(dialog) as builder:
+        if _change_regions(directories, change, _list_recipient_words(new_key, removed), builder):
+            verdict = Result(lines=[describe_recipients(keys_file.read_record(data), is_unchanged=False)])
+            builder.result = join_results(verdict, builder.result)
+            if former.difference(*map(_list_former_recipients, directories)):
+                what = (
+                    "a removed key still opens the earlier backups, and its last backup is kept until a drill "
+                    f"succeeds. Keep that key as long as {format_command('status', data=data)} names it"
+                )
+                builder.add_remarks([Remark(f"{what}; next: {_format_drill_command(data, new_key)}")])
+    return replace(builder.result, changed=True)
+
+
+def describe_recipients(keys: WriterKeys, *, is_unchanged: bool) -> str:
+    """Return the verdict of ``backup recipient``."""
+    names = f"recovery key{'s' * (len(keys.recipients) > 1)} {', '.join(keys.fingerprints)}"
+    return f"new backups are {'already' if is_unchanged else 'now'} encrypted only for the {names}"
+
+
+def _collect_evidence(data: Path, keys: KeyChange, target: ReplayOptions, dialog: Dialog) -> Evidence:
+    doubted = None if keys.request.is_confirmed or keys.request.missing_file else keys.identity
+    return key_evidence.collect_evidence(data, key_evidence.try_key(data, doubted, target, dialog))
+
+
+def _describe_unchanged(directories: Sequence[Path], change: _Change, verdict: str) -> Result | None:
+    """Return the result of a command whose goal holds in every region; None if there is something to do."""
+    found = [find_current_backup(region) if _has_settings(region, change) else None for region in directories]
+    reports = [report for report in found if report is not None]
+    if len(reports) < len(directories):
+        return None
+    if change.keys.file is not None:
+        remember_key_file(directories[0], change.keys.file)
+    further = [replace(one, further_region=path.name) for path, one in zip(directories, reports, strict=True)][1:]
+    report = msgspec.structs.asdict(reports[0]) | {"further_regions": further}
+    return Result(report=report, changed=False, lines=[verdict, *map(describe_stored_backup, reports)])
+
+
+def _has_settings(data: Path, change: _Change) -> bool:
+    policy, record = continuous_files.read_policy(data), keys_file.read_record(data)
+    settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
+    if policy is None or settings is None or not record.recipients:
+        return False
+    if (options := change.options) is not None:
+        has_target = settings.has_target(options.target) and settings.s3 == change.s3
+        if not has_target or options.apply_retention(policy) != policy:
+            return False
+    is_recorded = change.keys.request.given not in change.evidence.replaced and record.derive_policy(policy) == policy
+    return is_recorded and change.keys.apply(record, change.evidence) == record
+
+
+def find_current_backup(data: Path) -> StoredBackupReport | None:
+    """Return the last backup if the target restores the present state with it, and nothing is wrong with backups."""
+    with chdir(data):  # the absolute path may be too long for a socket
+        shipping = asyncio.run(read_continuous_backup_status())
+    report, problems, _ = automatic_status.check_automatic_backups(data, shipping)
+    catalog = continuous_files.read_catalog(data)
+    if shipping is None or report is None or catalog is None:
+        return None
+    if report.restorable and not (problems or shipping.host_rolled_back or describe_lacking_parts(data)):
+        with suppress(OperatorError):  # the steps of a change report it, or mend it
+            notices.require_current_settings(data)
+            if catalog.entries[-1].name in _list_stored_backups(data):
+                return _summarize_backup(data, catalog.entries[-1])
+    return None
 
 
 def _apply_retention_to_failing_target(data: Path, options: SetupOptions, dialog: Dialog) -> None:
@@ -144,42 +237,11 @@ def _apply_retention_to_failing_target(data: Path, options: SetupOptions, dialog
     former = continuous_files.read_policy(data)
     if former is None or not continuous_files.read_failure_reason(data):
         return
-    _, policy = _apply_options(options, WriterKeys(), former)
+    policy = options.apply_retention(former)
     if policy != former and _require_settings(data).has_target(options.target):
         continuous_files.write_policy(data, policy)
         limits = f"--keep {policy.keep} and --keep-days {policy.keep_days}"
         dialog.report_progress(f"uploads are failing, so {limits} apply at once")
-
-
-def _load_setup_key(data: Path, options: SetupOptions, target: ReplayOptions, dialog: Dialog) -> _GivenKey | None:
-    file = options.recovery_key
-    if file is None:
-        if options.is_new_key_wanted:
-            raise UsageError("--new-recovery-key needs a file", "name it with --recovery-key")
-        return None
-    if not options.is_new_key_wanted:
-        for directory in dict.fromkeys(
-            [data, find_shared_services_directory(data), *regions.list_further_regions(data)]
-        ):
-            recovery_key_guard.refuse_missing_file(directory, file)
-    key = _load_key(data, file, options.target)
-    if not options.is_new_key_wanted:
-        recovery_key_guard.refuse_replaced_key(data, key.identity, target, dialog, override="add --new-recovery-key")
-    if _read_choices(data)[0].recipients:  # they stay, so a further key locks nobody out
-        return key
-    if options.is_new_key_wanted:
-        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
-        dialog.report_progress(
-            "warning: an earlier recovery key does not open this host's backups", f"to add it: {adding}"
-        )
-    else:
-        recovery_key_guard.refuse_unrelated_key(data, key.identity, target, dialog)
-    return key
-
-
-def _load_key(data: Path, file: Path, target: str) -> _GivenKey:
-    host = find_shared_services_directory(data)
-    return _GivenKey(file, keys_file.load_or_create_recovery_key(file, host, Path(target)))
 
 
 def _read_choices(data: Path) -> tuple[WriterKeys, BackupPolicy]:
@@ -187,75 +249,109 @@ def _read_choices(data: Path) -> tuple[WriterKeys, BackupPolicy]:
 
     Backups that were switched off, also by a restore, keep their retention and their choice of root secrets.
     """
-    keys, policy = keys_file.read_writer_keys(data / keys_file.KEYS_FILE), continuous_files.read_policy(data)
+    keys, policy = keys_file.read_record(data), continuous_files.read_policy(data)
     if policy is not None:
         return keys, policy
     policy = BackupPolicy("", ())
     if (first := find_shared_services_directory(data)) != data:
         notices.require_current_settings(first)
-        keys, policy = _read_choices(first)
+        inherited, policy = _read_choices(first)
+        keys = replace(inherited, unfinished=keys.unfinished)
     if former := continuous_files.read_own_notices(data).choices:
         keys = replace(keys, root_secrets=former.root_secrets)
         policy = replace(policy, keep=former.keep, keep_days=former.keep_days)
     return keys, replace(policy, drilled=())
 
 
-def _set_up_region(
-    data: Path,
-    builder: ResultBuilder,
-    *,
-    options: SetupOptions,
-    target: ReplayOptions,
-    key: _GivenKey | None,
-    has_units: bool,
-) -> BackupEntry | None:
-    create.require_installation(data)
-    _require_running_coordinator(data)
-    newer = reverted_setup.check_for_revert(data, target)
-    has_ended = newer is not None and newer.end is not None
+def _list_former_recipients(data: Path) -> set[str]:
+    """Return the recipients, with those whose removal was interrupted."""
     keys, policy = _read_choices(data)
-    if key is None and (newer is not None or not keys.recipients):
-        raise UsageError(
-            "this host has no current recovery key",
-            "name its file with --recovery-key. If the domain has never had one, that file is created",
-        )
-    removed = set(policy.recipients).difference(keys.fingerprints)  # by a command that was interrupted
-    if key is not None and newer is not None:
-        removed = set(keys.fingerprints).difference(newer.choices.recipients or keys.fingerprints)
-        keys, policy = reverted_setup.drop_outdated_choices(newer, keys, policy, key.identity)
-        if has_ended:
-            reverted_setup.record_abandoned_streams(data, target, key.identity)
-    keys, policy = _apply_options(options, keys if key is None else key.add_to(keys), policy)
-    if newer is not None:  # the coordinator may take a backup as soon as the host is no longer behind
-        store_keys(data, keys)
-        continuous_files.write_policy(data, _update_policy(policy, keys))
-    choices = notices.build_choices(options.target, keys, policy)
-    is_removal_unfinished = newer is None and not set(policy.recipients) <= set(keys.fingerprints)
-    replaces_key = has_ended or is_removal_unfinished
-    if not continuous.start_shipping(data, choices, target.s3, builder, replaces_key=replaces_key, yes=options.yes):
-        return None
-    if has_units:
-        continuous_units.enable_backup_writer()
-    store_keys(data, keys)
-    replaced_keys.record_change(data, removed=removed, trusted=() if key is None else [key.fingerprint])
-    if newer is not None:
-        builder.add_remarks(reverted_setup.describe_differences(data, newer.choices, choices))
-    return order_backup(data, _update_policy(policy, keys), builder.dialog)
+    return {*keys.fingerprints, *policy.recipients, *unfinished_change.list_former_recipients(data)}
 
 
-def _change_regions(
-    directories: list[Path], action: _RegionAction, key: _GivenKey | None, builder: ResultBuilder
-) -> bool:
-    """Like ``_back_up_regions``, for a change that ``unfinished_change`` tracks. Returns whether it is finished."""
-    _back_up_regions(directories, action, key, builder)
-    if builder.result.status is not ExitStatus.DONE:
-        return False
-    unfinished_change.finish_change(directories, None if key is None else key.fingerprint)
+def _change_regions(directories: list[Path], change: _Change, command: Sequence[str], builder: ResultBuilder) -> bool:
+    """Make a change in each region, and return whether it is finished."""
+    with unfinished_change.track_change(directories, command, builder):
+        _back_up_regions(directories, partial(_change_region, change), change.keys.file, builder)
+        if builder.result.status is not ExitStatus.DONE:
+            return False
+        unfinished_change.finish_change(directories, change.keys.request.given)
     return True
 
 
+def _change_region(change: _Change, data: Path, builder: ResultBuilder) -> BackupEntry | None:
+    """Change a region's record, bring every copy of it up to date, and take a backup."""
+    options, (target, newer) = change.options, _check_region(change, data)
+    record, policy = _read_choices(data)
+    if newer is not None:
+        record, policy = reverted_setup.drop_outdated_choices(newer, record, policy)
+    keys = change.keys.remember_file(change.keys.apply(record, replace(change.evidence, newer=newer)))
+    policy = keys.derive_policy(policy if options is None else options.apply_retention(policy))
+    choices = notices.build_choices(target.target, keys, policy)
+    key_evidence.record_dates(data, record.dates)
+
+    # Each earlier backup gives a removed recipient the key of the stream, with which it could read and forge changes.
+    removed = _list_former_recipients(data).difference(keys.fingerprints)
+    yes, is_shipping = options is not None and options.yes, True
+    start_shipping = partial(continuous.start_shipping, data, choices, target.s3, builder, yes=yes)
+    if newer is not None:
+        removed = set(record.fingerprints).difference(newer.choices.recipients or record.fingerprints)
+        reverted_setup.record_abandoned_streams(data, newer, target, change.keys.identity)
+        store_keys(data, keys)  # the coordinator may take a backup as soon as the host is no longer behind
+        continuous_files.write_policy(data, policy)
+        is_shipping = start_shipping(replaces_key=newer.end is not None)
+        builder.add_remarks(reverted_setup.describe_differences(data, newer.choices, choices))
+    elif removed:
+        with _store_keys_for_new_stream(data, keys):
+            is_shipping = start_shipping(replaces_key=True)
+    elif options is not None:
+        is_shipping = start_shipping()
+    else:
+        settings = _require_settings(data)
+        store_keys(data, keys)
+        builder.add_remarks(notices.record_choices(data, settings, settings, choices))
+    if not is_shipping:
+        return None
+    if continuous_units.check_whether_systemd_runs_services(data):
+        continuous_units.enable_backup_writer()
+    store_keys(data, keys)
+    # The backup gets this record, so a restored host has it too.
+    key_evidence.record_change(data, removed=removed, trusted=[change.keys.request.given])
+    return order_backup(data, policy, builder.dialog)
+
+
+def _check_region(change: _Change, data: Path) -> tuple[ReplayOptions, Notice | None]:
+    """Return a region's target, and the notice that shows it to be behind; raises OperatorError."""
+    if change.options is None:
+        _require_working_backups(data)
+        settings = _require_settings(data)
+        return ReplayOptions(settings.target, settings.s3), None
+    create.require_installation(data)
+    _require_running_coordinator(data)
+    target = ReplayOptions(change.options.target, change.s3)
+    return target, reverted_setup.check_for_revert(data, target)
+
+
+@contextmanager
+def _store_keys_for_new_stream(data: Path, keys: WriterKeys) -> Iterator[None]:
+    """Store the keys before the block begins a stream and its first backup. Undo that if no stream has begun."""
+    former, stream = keys_file.read_record(data), _read_stream_key(data)
+    store_keys(data, keys)
+    try:
+        yield
+    except BaseException:
+        if _read_stream_key(data) == stream:
+            store_keys(data, former)
+        raise
+
+
+def _read_stream_key(data: Path) -> bytes | None:
+    settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, BackupSettings)
+    return None if settings is None else settings.stream_key
+
+
 def _back_up_regions(
-    directories: list[Path], action: _RegionAction, key: _GivenKey | None, builder: ResultBuilder
+    directories: list[Path], action: _RegionAction, key_file: Path | None, builder: ResultBuilder
 ) -> None:
     """Run an action in each region, and add its backup to the result."""
 
@@ -275,8 +371,8 @@ def _back_up_regions(
             builder.add_remarks([Remark(f"nothing was done in {', '.join(region.name for region in further)}")])
     if first is None:
         return
-    if key is not None:  # a change counts as finished only after the operator has seen this
-        warn_about_recovery_key(data, key.file, builder.dialog)
+    if key_file is not None:  # a change counts as finished only after the operator has seen this
+        warn_about_recovery_key(data, key_file, builder.dialog)
     others = regions.apply_to_regions(further, back_up, builder)
     builder.add_remarks(find_regions_without_backups(data))
     reports = [replace(report, further_region=name) for name, report in others.items() if report is not None]
@@ -288,14 +384,6 @@ def find_regions_without_backups(data: Path) -> Iterator[Remark]:
     for region in regions.list_further_regions(data):
         if continuous_files.read_policy(region) is None:
             yield Remark(f"the region {region.name} has no automatic backups", [advice.format_setup_command(data)])
-
-
-def _apply_options(options: SetupOptions, keys: WriterKeys, policy: BackupPolicy) -> tuple[WriterKeys, BackupPolicy]:
-    if options.root_secrets is not None:
-        keys = replace(keys, root_secrets=options.root_secrets)
-    if options.keep_days is not None:
-        policy = replace(policy, keep_days=options.keep_days)
-    return keys, replace(policy, keep=options.keep or policy.keep)
 
 
 def take_backup_now(data: Path, dialog: Dialog, *, accepts_rollback: bool = False) -> Result:
@@ -329,48 +417,6 @@ def _require_working_backups(data: Path, *, accepts_rollback: bool = False) -> B
     return policy
 
 
-def change_recipients(
-    data: Path, new_key: Path | None, removed: list[str] | None, dialog: Dialog, *, is_confirmed: bool = False
-) -> Result:
-    """Add a recovery key, remove recipients, or both, and take a backup, in each region; raises OperatorError.
-
-    ``removed`` lists fingerprints, and is None to remove all others. ``is_confirmed`` accepts a key that was replaced.
-    """
-    _require_working_backups(data)
-    further = regions.list_regions_with_backups(data)
-    known = set().union(*map(_list_recipients, [data, *further]))
-    known.update(unfinished_change.list_former_recipients(data))
-    for fingerprint in set(removed or ()) - known:
-        raise NotFoundError(f"there is no recipient {fingerprint}", f"choose one of {', '.join(sorted(known))}")
-    for region in [data, *further]:
-        _require_reachable_target(region)
-    with ResultBuilder(dialog) as builder:
-        with unfinished_change.track_change([data, *further], _list_recipient_words(new_key, removed), builder):
-            key = None if new_key is None else _load_new_recipient(data, new_key, dialog, is_confirmed=is_confirmed)
-            chosen = {region: _choose_recipients(region, key, removed) for region in [data, *further]}
-            is_finished = _change_regions(list(chosen), partial(_use_keys, chosen, key), key, builder)
-        if is_finished and known.difference(*(keys.fingerprints for keys in chosen.values())):
-            drill = _format_drill_command(data, new_key)
-            what = (
-                "a removed key still opens the earlier backups, and its last backup is kept until a drill succeeds. "
-                f"Keep that key as long as {format_command('status', data=data)} names it"
-            )
-            builder.add_remarks([Remark(f"{what}; next: {drill}")])
-    return builder.result
-
-
-def _load_new_recipient(data: Path, file: Path, dialog: Dialog, *, is_confirmed: bool) -> _GivenKey:
-    settings = _require_settings(data)
-    target = ReplayOptions(settings.target, settings.s3)
-    if not (is_confirmed or presence.exists(file)):  # before it is created
-        recovery_key_guard.refuse_key_of_one_host(data, None, target, dialog)
-    key = _load_key(data, file, settings.target)
-    if not is_confirmed:
-        recovery_key_guard.refuse_replaced_key(data, key.identity, target, dialog, override="add --yes")
-        recovery_key_guard.refuse_key_of_one_host(data, key.identity, target, dialog)
-    return key
-
-
 def _list_recipient_words(new_key: Path | None, removed: list[str] | None) -> list[str]:
     if new_key is None:
         return ["backup", "recipient", "remove", *(removed or ())]
@@ -378,63 +424,17 @@ def _list_recipient_words(new_key: Path | None, removed: list[str] | None) -> li
     return ["backup", "recipient", action, *(removed or ()), "--recovery-key", str(new_key.absolute())]
 
 
-def _require_reachable_target(data: Path) -> None:
+def _list_stored_backups(data: Path) -> list[str]:
     settings = _require_settings(data)
     try:
-        call_in_time(open_stream(settings, settings.place.stream_id).list_names, full_files.NAME_PREFIX)
+        directory = open_stream(settings, settings.place.stream_id)
+        return call_in_time(lambda: list(directory.list_names(full_files.NAME_PREFIX)))
     except (OSError, PeerUnavailable) as error:
         kind = NotFoundError if isinstance(error, FileNotFoundError) else UnreachableError
         raise kind(
             f"the recovery keys are unchanged, because {settings.target} cannot be read: {error}",
             f"mount the target or follow {format_command('status', data=data)}, and repeat this command",
         ) from None
-
-
-def _list_recipients(data: Path) -> set[str]:
-    keys, policy = _read_choices(data)
-    # The policy is written last, so it still lists a recipient whose removal was interrupted.
-    return {*keys.fingerprints, *policy.recipients}
-
-
-def _choose_recipients(data: Path, key: _GivenKey | None, removed: list[str] | None) -> WriterKeys:
-    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
-    leaving = former.fingerprints if removed is None else removed
-    staying = [recipient for recipient in former.recipients if recipient.fingerprint not in leaving]
-    keys = replace(former, recipients=tuple(staying))
-    if key is not None:
-        keys = key.add_to(keys)
-    if not keys.recipients:
-        replacement = format_command("backup", "recipient", "replace", "--recovery-key", "new.key", data=data)
-        raise ForbiddenError("backups need at least one recipient", f"replace it instead: {replacement}")
-    return keys
-
-
-def _use_keys(
-    chosen: dict[Path, WriterKeys], key: _GivenKey | None, data: Path, builder: ResultBuilder
-) -> BackupEntry | None:
-    keys = chosen[data]
-    policy = _require_working_backups(data)
-    settings = _require_settings(data)
-    removed = _list_recipients(data) - set(keys.fingerprints)
-    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
-    replaced_keys.record_dates(data, former.dates)
-    store_keys(data, keys)
-    choices = notices.build_choices(settings.target, keys, policy)
-    if removed:
-        # Each earlier backup gives a removed recipient the key with which it could read and forge later changes.
-        try:
-            if not continuous.start_shipping(data, choices, settings.s3, builder, replaces_key=True):
-                return None
-        except BaseException:
-            if _require_settings(data).stream_key == settings.stream_key:
-                store_keys(data, former)
-            raise
-        policy = replace(policy, drilled=())
-    else:
-        builder.add_remarks(notices.record_choices(data, settings, settings, choices))
-    # The backup gets this record, so a restored host has it too.
-    replaced_keys.record_change(data, removed=removed, trusted=() if key is None else [key.fingerprint])
-    return order_backup(data, _update_policy(policy, keys), builder.dialog)
 
 
 def require_policy(data: Path) -> BackupPolicy:
@@ -448,7 +448,7 @@ def require_policy(data: Path) -> BackupPolicy:
 
 def warn_about_recovery_key(data: Path, file: Path, dialog: Dialog) -> None:
     """Say what a recovery key opens, and where it belongs."""
-    keys = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    keys = keys_file.read_record(data)
     state = create.verify_domain(data, create.require_installation(data).domain)
     power = "every key without a quorum"
     next_backup = Backup(state.version, includes_root_secrets(keys, data))
@@ -490,7 +490,7 @@ def _require_running_coordinator(data: Path) -> None:
 
 def store_keys(data: Path, keys: WriterKeys) -> None:
     """Record the changed recipients in the audit trail, and only then change them."""
-    former = keys_file.read_writer_keys(data / keys_file.KEYS_FILE)
+    former = keys_file.read_record(data)
     changes = {
         **{name: "add-recipient" for name in keys.fingerprints if name not in former.fingerprints},
         **{name: "remove-recipient" for name in former.fingerprints if name not in keys.fingerprints},
@@ -505,11 +505,8 @@ def store_keys(data: Path, keys: WriterKeys) -> None:
             open_audit_trail_for_command(host, action, group="backup") as (trail, event),
         ):
             trail.record(replace(event, concerned={f"backup-recipient/{name}": details}))
-    keys_file.write_writer_keys(data, keys)
-
-
-def _update_policy(policy: BackupPolicy, keys: WriterKeys) -> BackupPolicy:
-    return replace(policy, keys_digest=keys.digest, recipients=keys.fingerprints)
+    if keys != former:
+        keys_file.write_writer_keys(data, keys)
 
 
 def order_backup(data: Path, policy: BackupPolicy, dialog: Dialog) -> BackupEntry:
@@ -570,14 +567,19 @@ def describe_stored_backup(report: StoredBackupReport) -> str:
     return f"backup of {format_time(report.taken)}: encrypted, {report.proof} and stored as {report.file}"
 
 
+def _summarize_backup(data: Path, entry: BackupEntry) -> StoredBackupReport:
+    return automatic_status.summarize_entry(entry, f"{_require_settings(data).target.rstrip('/')}/{entry.path}")
+
+
 def _add_backup(data: Path, entry: BackupEntry, builder: ResultBuilder) -> StoredBackupReport:
     require_passed_test(entry)
     state = create.verify_domain(data, create.require_installation(data).domain)
-    target = _require_settings(data).target
-    report = automatic_status.summarize_entry(entry, f"{target.rstrip('/')}/{entry.stream_id}/{entry.name}")
+    report = _summarize_backup(data, entry)
     rivals = [Remark(f"warning: {finding.format_line()}") for finding in target_status.find_rivals(data)]
     remarks = advice.describe_further_needs(ways.read_ways_of_entry(data, state, entry))
     if entry.is_on_host:
-        remarks.append(Remark(automatic_status.describe_target_on_host(target, data).format_line()))
+        remarks.append(
+            Remark(automatic_status.describe_target_on_host(_require_settings(data).target, data).format_line())
+        )
     builder.add(Result(headlines=rivals, lines=[describe_stored_backup(report)], remarks=remarks))
     return report

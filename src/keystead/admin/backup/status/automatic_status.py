@@ -142,7 +142,7 @@ def _build_report(
     settings = continuous_files.read_state_file(data, state_files.SETTINGS_FILE, state_files.BackupSettings)
     if policy is None or settings is None:
         return None, []
-    keys = recovery_keys.read_writer_keys(data / recovery_keys.KEYS_FILE)
+    keys = recovery_keys.read_record(data)
     drilled = set() if drills is None else _list_drilled_keys(keys, policy, drills)
     drills = drills or DrillFacts()
     recipients = [

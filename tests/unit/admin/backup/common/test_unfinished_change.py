@@ -1,5 +1,6 @@
 """A change of the recovery keys that stops halfway is undone, or fails the check until it is repeated."""
 
+import json
 import re
 import shlex
 from contextlib import suppress
@@ -111,3 +112,11 @@ def test_an_interrupted_change_of_the_target_fails_the_check(site, host, monkeyp
             setup.set_up_backups(host.data, setup.SetupOptions(target="second", recovery_key=None), TerminalDialog())
         )
     follow_advice(host)
+
+
+def test_the_unfinished_change_of_the_last_release_moves_into_the_record(site, host):
+    old_file = host.data / "backup-writer/unfinished-change"
+    command = ["backup", "recipient", "add", "--recovery-key", "recovery.key"]
+    old_file.write_text(json.dumps({"former": {"target": str(site.target)}, "command": command}))
+    follow_advice(host)
+    assert not old_file.exists()

@@ -8,9 +8,10 @@ import pytest
 
 from keystead.admin.backup.pods import keys, objects, recipients
 from keystead.admin.backup.pods.recipients import pin_new_volumes
+from keystead.admin.backup.settings.key_changes import KeyChange
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.host.terminal import ExitStatus
-from keystead.output.printing import TerminalDialog, print_result
+from keystead.output.printing import TerminalDialog
 from keystead.output.result import Result
 from tests.simulators.backup_host import site
 from tests.simulators.backup_pods import pods
@@ -70,6 +71,10 @@ def test_recipients_do_not_change_while_a_volume_is_away(pods, site):
 
 
 def test_an_interrupted_change_is_the_writers_problem_until_it_is_repeated(pods, monkeypatch):
+    def replace_key():
+        change = KeyChange.for_recipients(Path("new.key"), None, yes=False)
+        return recipients.change_keys(Cluster("kms"), change, TerminalDialog())
+
     def replace_key_until(owner, step):
         def press_ctrl_c(*_):
             raise KeyboardInterrupt
@@ -77,9 +82,7 @@ def test_an_interrupted_change_is_the_writers_problem_until_it_is_repeated(pods,
         with monkeypatch.context() as patch:
             patch.setattr(owner, step, press_ctrl_c)
             with pytest.raises(KeyboardInterrupt):
-                print_result(
-                    recipients.change_recipients(Cluster("kms"), Path("new.key"), None, TerminalDialog(), as_json=True)
-                )
+                replace_key()
         return read_problem()
 
     def read_problem():
@@ -93,12 +96,7 @@ def test_an_interrupted_change_is_the_writers_problem_until_it_is_repeated(pods,
     monkeypatch.setattr(recipients, "_deliver_secret", lambda *_: "")  # there is no kubelet
     for status in (ExitStatus.UNREACHABLE, ExitStatus.DONE):
         monkeypatch.setattr(recipients, "run_in_pod", lambda *_, status=status: status)
-        assert (
-            print_result(
-                recipients.change_recipients(Cluster("kms"), Path("new.key"), None, TerminalDialog(), as_json=True)
-            )
-            == status
-        )
+        assert replace_key().status == status
         assert bool(read_problem()) == (status != ExitStatus.DONE)
 
 

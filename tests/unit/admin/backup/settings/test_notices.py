@@ -21,12 +21,10 @@ from keystead.core.backup.notices import BackupChoices, Notice, open_notice, sea
 from keystead.core.journal import Checkpoint
 from keystead.errors import ChangesStopped, ForbiddenError, FormatError, SealError
 from keystead.persistence.history import lost_changes
-from keystead.primitives import age
 from tests.unit.admin.backup import shipping_host
 
 pytestmark = pytest.mark.slow
 host = shipping_host.host
-OLD_KEY, NEW_KEY = age.Identity(bytes(32)), age.Identity(bytes(range(32)))
 
 
 @pytest.fixture
@@ -162,10 +160,7 @@ def test_a_notice_that_cannot_be_stored_matters_only_if_there_are_old_settings(h
 
 
 def test_setup_takes_nothing_from_a_notice_that_would_expose_or_delete_more():
-    keys = recovery_keys.add_recipient(recovery_keys.WriterKeys(root_secrets=False), OLD_KEY)
-    policy = BackupPolicy("", keys.fingerprints)
+    keys, policy = recovery_keys.WriterKeys(root_secrets=False), BackupPolicy("", ())
     ended = Notice(2, BackupChoices("target", ("new",), root_secrets=True, keep=1, keep_days=90), Checkpoint(0, 1, b""))
-    with pytest.raises(ForbiddenError, match="was removed"):
-        reverted_setup.drop_outdated_choices(ended, keys, policy, OLD_KEY)
-    keys, changed = reverted_setup.drop_outdated_choices(ended, keys, policy, NEW_KEY)
+    keys, changed = reverted_setup.drop_outdated_choices(ended, keys, policy)
     assert (keys.recipients, keys.root_secrets, changed.keep, changed.keep_days) == ((), False, policy.keep, 90)

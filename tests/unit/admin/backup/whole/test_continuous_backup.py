@@ -395,6 +395,6 @@ def test_a_wrong_command_changes_nothing_and_prints_no_secret(host, capsys):
 
 def test_turning_off_says_if_the_backup_was_not_on(host, capsys):
     print_result(continuous.disable_continuous_backup(host.data, TerminalDialog()))
-    assert "already off" not in capsys.readouterr().err
+    assert "already off" not in capsys.readouterr().out
     print_result(continuous.disable_continuous_backup(host.data, TerminalDialog()))
-    assert "already off" in capsys.readouterr().err
+    assert "already off" in capsys.readouterr().out

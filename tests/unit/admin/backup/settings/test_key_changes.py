@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from keystead.admin.backup.common import advice
-from keystead.admin.backup.settings import recovery_key_guard
+from keystead.admin.backup.files import keygen as keygen_command
 from keystead.admin.backup.settings.inheritance import enable_restored_backups
 from keystead.backup.full.recovery_keys import compute_fingerprint, read_recovery_key
 from keystead.backup.state.continuous_files import read_policy
@@ -70,7 +70,7 @@ def test_a_restored_host_takes_no_recipient_from_its_backup(host):
 
 
 def test_keygen_on_a_production_host_creates_another_key_only_on_request(site, host, monkeypatch):
-    monkeypatch.setattr(recovery_key_guard, "STATE_DIRECTORY", host.data)
+    monkeypatch.setattr(keygen_command, "STATE_DIRECTORY", host.data)
     keygen = ("backup", "keygen", "--recovery-key", "new.key", "--output", "keys")
     site.run_command(*keygen, status=ExitStatus.REFUSED)
     assert not Path("new.key").exists()
