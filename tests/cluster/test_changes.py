@@ -15,6 +15,7 @@ from tests.cluster.cluster import Cluster
 from tests.cluster.control_plane import poll_until
 from tests.cluster.operating import NAMESPACED_KUBECTL, PLAINTEXT, read_section_commands
 from tests.hosts import pages
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("cluster"), pytest.mark.timeout(1_200)]
 KEYSTEAD = "keystead --namespace kms"
@@ -147,7 +148,10 @@ def test_the_last_release_is_upgraded_and_gains_every_service(cluster: Cluster) 
             use_secrets,
             ADD_IDENTITY,
         )
-        assert "admit the key of identity" in admit(cluster)
+        options = (*ADMIT.partition("host admit")[2].split(), "--yes")
+        admitted, _ = run_twice(lambda *words: cluster.attempt(" ".join([KEYSTEAD, *words])), "host admit", *options)
+        assert "admit the key of identity" in "\n".join(admitted["changes"])
+        cluster.type(WAIT)
         rotate_database_credentials(cluster)
         for number in range(2):
             run_in_authentication_pod(cluster, number, f"keystead principal put user/after-{number}")

@@ -18,6 +18,7 @@ from tests.hosts.joining import approve, wait_for_status
 from tests.hosts.machines import Disk, Machine
 from tests.hosts.one_host import OPERATOR_KEYS, set_up_host
 from tests.hosts.site import Ciphertext, Site
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
 
@@ -108,5 +109,5 @@ def test_the_host_serves_after_a_kill_or_a_power_cut_on_either_side_of_the_switc
         ciphertexts.append(Ciphertext(site))
 
     host.run(HAS_SWITCHED)
-    host.run(GROW)
+    run_twice(lambda *words: host.try_run(f"keystead {' '.join(words)} 2> /dev/null"), "host grow", *GROW.split()[3:])
     require_grown(site, host, ciphertexts)

@@ -20,6 +20,7 @@ from keystead.host.config.production import DeploymentLayout
 from keystead.host.config.schema import KMIP_PORT
 from keystead.host.cores import ALL_CORES, MIN_MODULES_IN_NEW_DOMAIN
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 DEFAULT_PORT: Final = 7600
 _TLS_NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9._-]{1,64}|[0-9A-Fa-f.]*(?::[0-9A-Fa-f.]*){2,8}")
@@ -219,12 +220,11 @@ def invite(
     *,
     address: OptionalLinkAddress = None,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Write an invitation file for keystead join on a new host. It contains no secrets."""
     from keystead.admin.provision.setup.join_hosts import write_invitation
 
-    raise typer.Exit(write_invitation(root, address, invitation, as_json=as_json))
+    return write_invitation(root, address, invitation)
 
 
 @app.command("accept")
@@ -234,12 +234,11 @@ def accept_new_host(
     root: RootOption = Path("/"),
     fingerprint: FingerprintOption = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before it replaces a host of the same name.")] = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Let this host connect to the services of a new host, as soon as a quorum has approved that host."""
     from keystead.admin.provision.setup.join_hosts import accept_join_request
 
-    raise typer.Exit(accept_join_request(root, application, fingerprint, yes=yes, as_json=as_json))
+    return accept_join_request(root, application, fingerprint, yes=yes)
 
 
 @app.command("grow")
@@ -252,12 +251,11 @@ def grow_single_host(
         typer.Option(metavar="URL", help="An empty PostgreSQL database of yours.", show_default="the built-in cluster"),
     ] = None,
     database_password_file: PasswordFile = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Move a running host from SQLite to PostgreSQL, so that other hosts can join. Requests fail for some seconds."""
     from keystead.admin.provision.database.grow import grow_host
 
-    raise typer.Exit(grow_host(name, address, database, database_password_file, as_json=as_json))
+    return grow_host(name, address, database, database_password_file)
 
 
 @app.command("password")

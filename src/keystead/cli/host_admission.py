@@ -8,7 +8,7 @@ import typer
 
 from keystead.cli.domain_request import LoseKeysOption
 from keystead.cli.host import RootOption
-from keystead.cli.options import JsonOption
+from keystead.output.result import Result
 
 SshOption = Annotated[
     str, typer.Option(metavar="COMMAND", envvar="KEYSTEAD_SSH", help='The SSH program and its options: "ssh -p 2222".')
@@ -62,8 +62,7 @@ def add_hosts(  # noqa: PLR0913, options of a command
     ] = "",
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """From your Linux computer, set up and admit hosts with the installation's settings. Repeat it to resume."""
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.admission import commands
@@ -84,7 +83,7 @@ def add_hosts(  # noqa: PLR0913, options of a command
         join_options=split_words("--join-options", join_options),
     )
     member = RemoteHost(connection, via)
-    raise typer.Exit(commands.change_hosts(member, approval, change, as_json=as_json))
+    return commands.change_hosts(member, approval, change)
 
 
 @app.command("admit")
@@ -99,8 +98,7 @@ def admit_pods(
     ] = None,
     timeout: Annotated[int, typer.Option(min=0, metavar="SECONDS", help="How long to wait for pods to start.")] = 600,
     yes: Annotated[bool, typer.Option("--yes", help="Sign without asking.")] = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """On Kubernetes, admit added pods and pods on new volumes, and declare their predecessors lost."""
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.pod_admission import command
@@ -108,7 +106,7 @@ def admit_pods(
     approval = Approval(
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
     )
-    raise typer.Exit(command.admit_pods(approval, tls_name or (), timeout, as_json=as_json))
+    return command.admit_pods(approval, tls_name or (), timeout)
 
 
 @app.command("remove")
@@ -128,8 +126,7 @@ def remove_hosts(  # noqa: PLR0913, options of a command
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """From your Linux computer, permanently remove hosts from the domain. Repeat it to resume."""
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.admission import commands
@@ -141,15 +138,15 @@ def remove_hosts(  # noqa: PLR0913, options of a command
     )
     change = partial(commands.remove_hosts, names=names, also=also or (), lost=lost, loses_keys=lose_keys)
     member = RemoteHost(Ssh.from_options(ssh, remote_command), via)
-    raise typer.Exit(commands.change_hosts(member, approval, change, as_json=as_json))
+    return commands.change_hosts(member, approval, change)
 
 
 @app.command("fingerprints")
-def show_fingerprints(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
+def show_fingerprints(*, root: RootOption = Path("/")) -> Result:
     """Print this host's fingerprints, to compare with those that keystead host add shows."""
     from keystead.admin.provision.admission import settings_files
 
-    raise typer.Exit(settings_files.show_fingerprints(root, as_json=as_json))
+    return settings_files.show_fingerprints(root)
 
 
 @app.command("step", hidden=True)
@@ -169,12 +166,11 @@ def request_settings(
     request: Annotated[Path, typer.Argument(help="The file to write. It contains no secrets.")],
     *,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """On the host that lacks the settings, ask for them."""
     from keystead.admin.provision.admission import settings_files
 
-    raise typer.Exit(settings_files.write_request(root, request, as_json=as_json))
+    return settings_files.write_request(root, request)
 
 
 @settings.command("send")
@@ -184,12 +180,11 @@ def send_settings(
     fingerprint: ExpectedFingerprint,
     output: Annotated[Path | None, typer.Option(help="The file to write.", show_default="REQUEST.age")] = None,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """On a host that has the settings, encrypt them for the host that asked."""
     from keystead.admin.provision.admission import settings_files
 
-    raise typer.Exit(settings_files.write_settings(root, request, fingerprint, output, as_json=as_json))
+    return settings_files.write_settings(root, request, fingerprint, output)
 
 
 @settings.command("receive")
@@ -198,9 +193,8 @@ def receive_settings(
     *,
     fingerprint: ExpectedFingerprint,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """On the host that asked, apply the settings, and restart the services that they change."""
     from keystead.admin.provision.admission import settings_files
 
-    raise typer.Exit(settings_files.apply_settings(root, file, fingerprint, as_json=as_json))
+    return settings_files.apply_settings(root, file, fingerprint)

@@ -7,6 +7,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -20,6 +21,7 @@ from tests.acceptance.production_hosts import ProductionHost, retry_until_succes
 from tests.acceptance.service import read_status_json, run_keystead_command
 from tests.forking.programs import allow_forked_services, get_keystead_command
 from tests.postgresql import running_server
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -52,6 +54,10 @@ def run_as_operator(via: Host, *words: str, group: str = "host") -> subprocess.C
     return subprocess.run(command, cwd=via.root.parent, input="", capture_output=True, text=True, check=False)
 
 
+def run_via(via: Host, group: str, *words: str) -> subprocess.CompletedProcess[str]:
+    return run_as_operator(via, *words, group=group)
+
+
 @pytest.mark.real_processes
 def test_two_operators_add_a_host_and_remove_the_first(hosts: list[Host]) -> None:
     first, second = hosts
@@ -60,7 +66,7 @@ def test_two_operators_add_a_host_and_remove_the_first(hosts: list[Host]) -> Non
         keys = ("--operator-key", str(folder / "ada"), "--operator-key", str(folder / "ben"))
         named = ("--name", "host-a", "--address", first.address)
         report = first.provision("init", *keys, *named, "--database", server.format_url(), "--events")
-        run_json_command("host", "invite", str(folder / "invitation"), "--root", str(first.root))
+        run_twice(run_keystead_command, "host invite", folder / "invitation", "--root", first.root)
         first.start()
         client = first.create_client(report)
         key = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
@@ -81,10 +87,8 @@ def test_two_operators_add_a_host_and_remove_the_first(hosts: list[Host]) -> Non
 
         first.kill()
         advised = block_domain_with_a_rotation(second)
-        for _ in range(2):
-            removed = run_as_operator(second, *advised, "--key", "ben", "--yes")
-            assert removed.returncode == 0, removed.stderr
-            assert json.loads(removed.stdout)["hosts"] == ["host-b"]
+        for removed in run_twice(partial(run_via, second), "host remove", *advised[1:], "--key", "ben", "--yes"):
+            assert removed["hosts"] == ["host-b"]
         shown = run_keystead_command("domain", "show", "--data", str(second.state)).stdout
         assert "1 of (ada, ben, host-b-coordinator)" in " ".join(shown.split())
         assert retry_until_success(other.create_key)
@@ -170,9 +174,12 @@ def add_with_a_second_signature(first: Host, second: Host) -> None:
     signature = f"--signature={signed['signature']}"
     admitted = run_as_operator(first, "add", "host-b", signature, *compared)
     assert admitted.returncode == ExitStatus.WAITING, admitted.stderr
-    assert json.loads(admitted.stdout) == {"hosts": ["host-a", "host-b"], "request": "3-add-operator.request"}
+    assert json.loads(admitted.stdout) == {
+        "hosts": ["host-a", "host-b"],
+        "request": "3-add-operator.request",
+        "changed": True,
+    }
     signing = [f"--sign-with={request.with_name(name)}" for name in ("ada", "ben")]
     without_ssh = run_keystead_command("domain", "request", "--data", str(first.state), *signing, "share-rotation")
     assert "version 3 is installed" in without_ssh.stdout, without_ssh.stderr
-    finished = run_as_operator(first, "add", "host-b", signature, "--key", "ben", "--yes")
-    assert finished.returncode == 0, finished.stderr
+    run_twice(partial(run_via, first), "host add", "host-b", signature, "--key", "ben", "--yes")

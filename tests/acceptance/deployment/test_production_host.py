@@ -20,6 +20,7 @@ from tests.acceptance.service import Service, run_keystead_command, running_keys
 from tests.backup_files import write_unencrypted_file
 from tests.forking.programs import allow_forked_services
 from tests.postgresql import running_server
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 _DESCRIBE_DOMAIN_STATEMENT = {"Effect": "Allow", "Action": ["*", "keystead:DescribeDomain"], "Resource": "*"}
@@ -149,7 +150,7 @@ def test_hosts_with_a_storage_service_serve_the_same_objects(
     run_json_command("host", "invite", invitation, "--root", str(first.root), "--address", first.address)
     joined = second.provision("join", invitation, "--name", "host-b", "--address", second.address, *store)
     second.start()
-    run_json_command("host", "accept", joined["application"], "--root", str(first.root))
+    run_twice(run_keystead_command, "host accept", joined["application"], "--root", first.root)
     request = ("domain", "request", "--data", str(first.state), "--yes", "--sign-with", key)
     assert run_keystead_command(*request, "add-host", joined["application"]).returncode == 0
     other = second.create_client(report, "s3")

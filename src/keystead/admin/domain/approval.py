@@ -46,11 +46,6 @@ class SignaturesMissingError(Exception):
             [f"then repeat this command here, with --signature {self.request}.sig for each of them"],
         )
 
-    def print_next_steps(self) -> None:
-        """Print those steps."""
-        steps = self.describe_next_steps()
-        print_message(steps.text, *steps.details)
-
 
 class Approval(msgspec.Struct, frozen=True, kw_only=True):
     """How the operator confirms and signs."""

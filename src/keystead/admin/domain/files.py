@@ -5,7 +5,7 @@ too.
 """
 
 import errno
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -22,6 +22,7 @@ from keystead.host import safe_paths
 from keystead.host.advice import format_command
 from keystead.host.output_file import PRIVATE_FILE_MODE, PUBLIC_FILE_MODE, create_output_file
 from keystead.host.small_files import read_small_file
+from keystead.primitives import presence
 from keystead.primitives.openssh import armor, dearmor, read_signer_public_key
 
 REQUEST_SUFFIX: Final = ".request"
@@ -71,6 +72,20 @@ def write_new_file(
     """Create a file; raises OperatorError if it exists or cannot be written. ``advice`` is the error's hint."""
     with create_output_file(path, overwrite=False, advice=f"remove it, or {advice}", mode=mode) as file:
         file.write(content)
+
+
+def update_own_file(path: Path, content: bytes, identify: Callable[[bytes], object], advice: str) -> bool:
+    """Write a public file, or replace an outdated one of its kind. Return whether it was written.
+
+    ``identify`` returns equal values for files that mean the same, and None for a file of another kind.
+    """
+    former = identify(path.read_bytes()) if presence.is_file(path) else None
+    if former is not None and former == identify(content):
+        return False
+    hint = f"remove it, or {advice}"
+    with create_output_file(path, overwrite=former is not None, advice=hint, mode=PUBLIC_FILE_MODE) as file:
+        file.write(content)
+    return True
 
 
 def append_suffix(path: Path, suffix: str) -> Path:

@@ -96,8 +96,8 @@ def change_keys(cluster: Cluster, change: KeyChange, dialog: Dialog) -> Result:
     replaced = _ask_coordinator(cluster, ReplacedKeysRequest(record.fingerprints), frozenset[str])
     evidence = Evidence(has_key=any(pins.values()), known=frozenset(secret.keys.fingerprints), replaced=replaced)
     chosen = change.approve(record, evidence, dialog).apply(record, evidence)
-    is_pinned = all(pin == secret.build_pin(pods.parse_pod_name(name)) for name, pin in pins.items())
-    if chosen == secret.keys and is_pinned and not secret.is_changing and change.request.given not in replaced:
+    is_recorded = chosen == secret.keys and not secret.is_changing and change.request.given not in replaced
+    if is_recorded and all(pin == secret.build_pin(pods.parse_pod_name(name)) for name, pin in pins.items()):
         (current,) = _ask_coordinator(cluster, CurrentBackupRequest(), tuple[StoredBackupReport | None])
         if current is not None and tuple(current.recipients) == chosen.fingerprints:
             lines = [setup.describe_recipients(chosen, is_unchanged=True), setup.describe_stored_backup(current)]
@@ -113,20 +113,21 @@ def _ask_coordinator[T](cluster: Cluster, request: Message, answer: type[T]) -> 
         return pipe.call(request, answer)
 
 
-def pin_new_volumes(cluster: Cluster, dialog: Dialog) -> None:
-    """Give volumes without a pin the recipients that the modules have pinned; raises OperatorError."""
+def pin_new_volumes(cluster: Cluster, dialog: Dialog) -> bool:
+    """Give volumes without a pin the recipients that the modules have pinned, and return whether any got one."""
     running = [pod for pod in cluster.list_pods() if pods.BACKUP_SERVICE in pod.containers]
     pins = {pod.name: _exchange_pin(cluster, pod.name) for pod in running if pod.role in _ROLES_WITH_PINS}
     unpinned = [name for name, pin in pins.items() if pin is None]
     if not unpinned:
-        return
+        return False
     secret = _read_secret(cluster)
     if not secret.keys.recipients or _select_pinned_keys(secret, pins) != secret.keys:
         command = format_command("backup", "setup", "--recovery-key", "FILE")
         dialog.report_progress(f"warning: backups leave out {', '.join(unpinned)}; next: {command}")
-        return
+        return False
     for name in unpinned:
         _exchange_pin(cluster, name, secret.build_pin(pods.parse_pod_name(name)))
+    return True
 
 
 def _use_keys(

@@ -7,6 +7,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from msgspec.structs import replace
+
 from keystead.admin.domain import host_removal, rotation_rights
 from keystead.admin.domain.approval import Approval, SignaturesMissingError
 from keystead.admin.provision.admission import sealed_settings, steps
@@ -16,33 +18,37 @@ from keystead.admin.provision.admission.remote_host import RemoteHost
 from keystead.core.domain.fingerprints import FingerprintCheck, list_fingerprints_to_compare
 from keystead.core.domain.state import DomainState, Permission
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, UsageError
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.advice import format_remote_command
+from keystead.host.terminal import ExitStatus, print_message
+from keystead.output.result import Remark, Result
 
 
-def change_hosts(via: RemoteHost, approval: Approval, change: Callable[[RemoteDomain], None], *, as_json: bool) -> int:
-    """Add or remove hosts, share the right to rotate domain keys, and print the result; raises OperatorError."""
+def change_hosts(via: RemoteHost, approval: Approval, change: Callable[[RemoteDomain], Result]) -> Result:
+    """Add or remove hosts, and share the right to rotate domain keys; raises OperatorError."""
     approval.check_files()
     with TemporaryDirectory() as scratch:
         domain = RemoteDomain(via, approval, Path(scratch))
         print_message(f"{domain.via_keys.name} belongs to the domain {domain.documents.domain.hex()}")
-        request = None
+        version, request, result = domain.documents.state.version, None, Result()
         try:
-            change(domain)
+            result = change(domain)
             _share_rotation_rights(domain)
         except SignaturesMissingError as missing:
             request = str(missing.request)
-            missing.print_next_steps()
+            result = replace(result, remarks=[*result.remarks, missing.describe_next_steps()])
     names = _list_host_names(domain.documents.state)
-    if as_json:
-        print_json({"hosts": names, "request": request})
-    elif request is None:
-        print_lines(f"the installation has these hosts: {', '.join(names)}")
-    return ExitStatus.DONE if request is None else ExitStatus.WAITING
+    return replace(
+        result,
+        report={"hosts": names, "request": request},
+        changed=result.changed or domain.documents.state.version != version,
+        lines=[*result.lines, *([] if request else [f"the installation has these hosts: {', '.join(names)}"])],
+        status=ExitStatus.DONE if request is None else ExitStatus.WAITING,
+    )
 
 
-def add_hosts(domain: RemoteDomain, hosts: Sequence[RemoteHost], join_options: Sequence[str]) -> None:
+def add_hosts(domain: RemoteDomain, hosts: Sequence[RemoteHost], join_options: Sequence[str]) -> Result:
     """Set up, admit and start hosts. Those that are members already only receive the settings."""
-    found = [(host, host.find_keys()) for host in hosts]
+    found, version = [(host, host.find_keys()) for host in hosts], domain.documents.state.version
     check_applicants(domain.documents.state, domain.via_keys, found)
     for host, keys in found:
         if keys is not None:  # it may have rebooted since an earlier run
@@ -54,16 +60,19 @@ def add_hosts(domain: RemoteDomain, hosts: Sequence[RemoteHost], join_options: S
     for host, keys in found:
         if keys is None:
             _join(domain.via, host, join_options)
-    names = [_admit(domain, host, settings.fingerprint) for host in hosts]
+    changes = [_admit(domain, host, settings.fingerprint) for host in hosts]
+    names = [host.fetch_keys().name for host in hosts]
     # They start together, because a database with two servers stops if either is lost.
-    for host in hosts:
-        host.call(steps.Start())
+    changes += [host.call(steps.Start(), bool) for host in hosts]
     for host, name in zip(hosts, names, strict=True):
         print_message(f"waiting until {name} serves clients")
         host.call(steps.WaitUntilServing(name))
     for host in hosts:
         print_message(f"waiting for the first backup of {host.destination}, if it takes any")
-        host.call(steps.BackUp())
+        changes.append(host.call(steps.BackUp(), bool))
+    changed = any(changes) or domain.documents.state.version != version
+    verdict = "added, with the installation's settings" if changed else "already added, with the same settings"
+    return Result(changed=changed, lines=[f"{verdict}: {', '.join(names)}"])
 
 
 def check_applicants(state: DomainState, via: HostKeys, found: Sequence[tuple[RemoteHost, HostKeys | None]]) -> None:
@@ -101,8 +110,8 @@ def _join(via: RemoteHost, host: RemoteHost, options: Sequence[str]) -> None:
     host.call(steps.StartModules())
 
 
-def _admit(domain: RemoteDomain, host: RemoteHost, settings_fingerprint: str) -> str:
-    """Admit a host, give it the settings, and return its name."""
+def _admit(domain: RemoteDomain, host: RemoteHost, settings_fingerprint: str) -> bool:
+    """Admit a host, give it the settings, and return whether those have changed it."""
     keys = host.fetch_keys()
     if domain.documents.state.find_operator(keys.link.id) is None:
         if (keys.name, keys.address) != (host.name, host.address):
@@ -113,9 +122,9 @@ def _admit(domain: RemoteDomain, host: RemoteHost, settings_fingerprint: str) ->
     compared = sealed_settings.describe_request(request)
     _approve_keys(domain, keys, compared)
     sealed = domain.via.call(steps.SendSettings(request, compared.fingerprint), bytes)
-    host.call(steps.ReceiveSettings(sealed, settings_fingerprint))
+    changed: bool = host.call(steps.ReceiveSettings(sealed, settings_fingerprint), bool)
     _approve_keys(domain, host.fetch_keys())  # of the services that came with the settings
-    return keys.name
+    return changed
 
 
 def _approve_keys(domain: RemoteDomain, keys: HostKeys, *others: FingerprintCheck) -> None:
@@ -128,7 +137,7 @@ def _approve_keys(domain: RemoteDomain, keys: HostKeys, *others: FingerprintChec
 
 def remove_hosts(
     domain: RemoteDomain, names: Sequence[str], also: Sequence[str], *, lost: bool, loses_keys: bool
-) -> None:
+) -> Result:
     """Remove hosts from the domain, unless an earlier run did."""
     documents = domain.documents
     if domain.via_keys.name in names:
@@ -139,13 +148,13 @@ def remove_hosts(
     history = host_removal.read_host_history(documents)
     if not leaving:
         host_removal.require_services_removed(documents.state, history, also)
-        return
+        return Result(lines=[f"already removed: {', '.join(names)}"])
     try:
         change = host_removal.build_change_to_remove_hosts(
             documents.state, history, leaving, also, lost=lost, loses_keys=loses_keys
         )
     except FormatError as error:
-        raise NotFoundError(str(error), "check the names") from None
+        raise NotFoundError(str(error), f"check the names with {format_remote_command('domain', 'show')}") from None
     if not lost:
         domain.wait_for_members()
     domain.confirm(change, "Remove these hosts?")
@@ -154,10 +163,11 @@ def remove_hosts(
     else:
         _hand_over_database(domain, leaving)
     domain.install(change)
-    print_message(
+    step = Remark(
         f"next: take {', '.join(leaving)} out of the load balancer, and revoke their access to backups and archives",
-        "if someone else may have a disk, see docs/how-to/join-hosts.md#remove-a-host",
+        ["if someone else may have a disk, see docs/how-to/join-hosts.md#remove-a-host"],
     )
+    return Result(lines=[f"removed {', '.join(leaving)}"], remarks=[step])
 
 
 def _hand_over_database(domain: RemoteDomain, leaving: Sequence[str]) -> None:

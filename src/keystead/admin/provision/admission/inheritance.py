@@ -25,10 +25,13 @@ def read_inheritance(root: Path) -> Inheritance:
     return Inheritance(read_settings(root), export_backups(find_state_directory(root)))
 
 
-def apply_inheritance(root: Path, inheritance: Inheritance) -> None:
-    """Give this host the settings; raises OperatorError. It can be repeated."""
+def apply_inheritance(root: Path, inheritance: Inheritance) -> bool:
+    """Give this host the settings, and return whether it lacked any; raises OperatorError. It can be repeated."""
+    data = find_state_directory(root)
+    before = read_settings(root)
     apply_settings(root, inheritance.installation)
     if inheritance.backups is None:
         print_message("warning: the sending host takes no automatic backups, so this host has inherited none")
     else:
-        enable_inherited_backups(find_state_directory(root), inheritance.backups, TerminalDialog())
+        enable_inherited_backups(data, inheritance.backups, TerminalDialog())
+    return read_settings(root) != before

@@ -5,6 +5,7 @@ receiver checks the fingerprint of the settings. No service's key and no row of 
 """
 
 import io
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,10 @@ from keystead.primitives.randomness import SystemRandomness
 
 _KEY_FILE: Final = "settings.key"
 """In the ``run`` directory, which belongs to root, and which backups leave out."""
+_RECEIVED_FILE: Final = "settings.received"
+"""Beside it: the fingerprints of the last file that was applied, and of its content."""
+_ANSWER_STANZA: Final = ("keystead-answer",)
+"""Has the public fingerprints of the request and of the settings, so that the sender recognizes its own file."""
 _PRINTED_BY: Final = format_remote_command("host", "fingerprints")
 
 
@@ -72,11 +77,12 @@ def seal_settings(root: Path, request: bytes, fingerprint: str) -> bytes:
     """Return this host's settings, encrypted for the host that made the request; raises OperatorError."""
     # Stops the carrier of the request (T1) from substituting a key, and receiving the secrets.
     _require_fingerprint("the request", request, fingerprint)
-    randomness = SystemRandomness()
+    randomness, content = SystemRandomness(), _encode_content(root)
+    answer = age.Stanza(_ANSWER_STANZA, " ".join(map(compute_document_fingerprint, (request, content))).encode())
     file_key = randomness.generate_bytes(age.FILE_KEY_BYTES)
     try:
         decoded = msgspec.json.decode(request, type=_Request)
-        header = age.build_header(file_key, [age.wrap_file_key(file_key, decoded.recipient)])
+        header = age.build_header(file_key, [age.wrap_file_key(file_key, decoded.recipient), answer])
     except (msgspec.DecodeError, FormatError) as error:
         raise ForbiddenError(
             f"this is not a request for settings: {error}", "check that you named the right file"
@@ -84,12 +90,34 @@ def seal_settings(root: Path, request: bytes, fingerprint: str) -> bytes:
     state = host_keys.read_domain_state(existing_host.find_state_directory(root))
     if decoded.link not in state.get_operators_with_permission(Permission.LINK):
         raise ForbiddenError(f"{decoded.name} is not a host of this domain", "have a quorum approve the host first")
-    payload = age.encrypt_payload(file_key, randomness.generate_bytes(age.NONCE_BYTES), [_encode_content(root)])
+    payload = age.encrypt_payload(file_key, randomness.generate_bytes(age.NONCE_BYTES), [content])
     return header.encode() + b"".join(payload)
 
 
-def receive_settings(root: Path, sealed: bytes, fingerprint: str) -> None:
-    """Apply the settings, and destroy the key that opened them; raises OperatorError."""
+def identify_answer(sealed: bytes) -> bytes | None:
+    """Return what two files with the same settings for the same request have in common; None for any other file."""
+    with suppress(FormatError):
+        stanzas = age.parse_header(sealed[: age.MAX_HEADER_BYTES]).stanzas
+        return next((stanza.body for stanza in stanzas if stanza.arguments == _ANSWER_STANZA), None)
+    return None
+
+
+def identify_request(content: bytes) -> bytes | None:
+    """Like ``identify_answer``, for requests."""
+    with suppress(msgspec.DecodeError):
+        return msgspec.json.encode(msgspec.json.decode(content, type=_Request))
+    return None
+
+
+def receive_settings(root: Path, sealed: bytes, fingerprint: str) -> bool:
+    """Apply the settings, destroy the key that opened them, and return whether anything differed.
+
+    Raises OperatorError.
+    """
+    directory = _open_key_directory(root)
+    receipt = f"{compute_document_fingerprint(sealed)} {''.join(fingerprint.split())}".encode()
+    if directory.read(_RECEIVED_FILE) == receipt and not has_open_request(root):
+        return False
     plaintext = _decrypt(root, sealed)
     # Anyone can encrypt to the request's key, and anyone who chooses the recipients of backups gets every key.
     _require_fingerprint("the settings", plaintext, fingerprint)
@@ -101,8 +129,10 @@ def receive_settings(root: Path, sealed: bytes, fingerprint: str) -> None:
         ) from None
     if content.domain != host_keys.read_host_keys(root).domain:
         raise ForbiddenError("these settings belong to another installation", "send them from a host of this one")
-    inheritance.apply_inheritance(root, content.settings)
-    _open_key_directory(root).remove(_KEY_FILE)
+    changed = inheritance.apply_inheritance(root, content.settings)
+    directory.write(_RECEIVED_FILE, receipt)
+    directory.remove(_KEY_FILE)
+    return changed
 
 
 def _decrypt(root: Path, sealed: bytes) -> bytes:

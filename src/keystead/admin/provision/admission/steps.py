@@ -16,7 +16,7 @@ import msgspec
 
 from keystead import __version__
 from keystead.admin.backup.settings.inheritance import wait_for_first_backup
-from keystead.admin.backup.settings.setup import BACKUP_TIMEOUT_SECONDS
+from keystead.admin.backup.settings.setup import BACKUP_TIMEOUT_SECONDS, find_current_backup
 from keystead.admin.common import systemd_units
 from keystead.admin.common.health import query_health
 from keystead.admin.domain import installation, rotation, signing
@@ -273,29 +273,31 @@ class SendSettings(_Step, frozen=True):
 
 
 class ReceiveSettings(_Step, frozen=True):
-    """Decrypt and apply the settings."""
+    """Decrypt and apply the settings, and return whether that has changed the host."""
 
     sealed: bytes
     fingerprint: str
 
-    def run(self, root: Path) -> None:
+    def run(self, root: Path) -> bool:
         """Run the step."""
-        sealed_settings.receive_settings(root, self.sealed, self.fingerprint)
+        return sealed_settings.receive_settings(root, self.sealed, self.fingerprint)
 
 
 class Start(_Step, frozen=True):
-    """Start all services, now and at every boot."""
+    """Start all services, now and at every boot. Return whether the host was not running."""
 
-    def run(self, root: Path) -> None:
+    def run(self, root: Path) -> bool:
         """Run the step."""
         if root != _SYSTEM_ROOT:
-            return
+            return False
         modules = service_names.read_module_list(production.STATE_DIRECTORY)
-        if not service_restarts.is_host_running():  # its modules were started before the settings arrived
+        was_stopped = not service_restarts.is_host_running()
+        if was_stopped:  # its modules were started before the settings arrived
             for module in modules:
                 if service_names.detect_root_slot(production.STATE_DIRECTORY / module) != "memory":
                     systemd_units.run_command("systemctl", "stop", systemd_units.format_unit_name(module))
         systemd_units.enable_and_start(modules, devices=bool(_list_devices()))
+        return was_stopped
 
 
 class WaitUntilServing(_Step, frozen=True):
@@ -331,14 +333,17 @@ class WaitUntilServing(_Step, frozen=True):
 
 
 class BackUp(_Step, frozen=True):
-    """Wait for a full backup, if the host takes backups. Its stream of changes cannot be restored without one."""
+    """Take a full backup if the host lacks a current one, without which no change is restored. Return whether."""
 
     timeout_seconds: ClassVar[float | None] = BACKUP_TIMEOUT_SECONDS + COMMAND_TIMEOUT_SECONDS
 
-    def run(self, root: Path) -> None:
+    def run(self, root: Path) -> bool:
         """Run the step."""
-        if root == _SYSTEM_ROOT and read_backup_plan(production.STATE_DIRECTORY) is not None:
-            wait_for_first_backup(production.STATE_DIRECTORY, TerminalDialog())
+        state = production.STATE_DIRECTORY
+        if root != _SYSTEM_ROOT or read_backup_plan(state) is None or find_current_backup(state) is not None:
+            return False
+        wait_for_first_backup(state, TerminalDialog())
+        return True
 
 
 Step: TypeAlias = (

@@ -37,8 +37,9 @@ from keystead.host.config.reconfigure import derive_settings, reconfigure
 from keystead.host.config.toml_io import read_fields
 from keystead.host.data_directory import GROWTH_DIRECTORY
 from keystead.host.system import fsync_directory
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.terminal import print_message
 from keystead.host.waiting import poll
+from keystead.output.result import Remark, Result
 from keystead.persistence.engines import engine
 from keystead.persistence.engines.service_users import SERVICES_WITH_DATABASE_ACCESS
 from keystead.primitives import presence
@@ -58,7 +59,7 @@ class GrowthReport(msgspec.Struct, frozen=True):
     repository: str
 
 
-def grow_host(name: str, address: str, database: str | None, password: Path | None, *, as_json: bool) -> int:
+def grow_host(name: str, address: str, database: str | None, password: Path | None) -> Result:
     """Move this host's keys to ``database``, by default the built-in cluster; raises OperatorError."""
     parse_tcp_address(address)
     existing_host.find_state_directory(_ROOT)
@@ -69,6 +70,7 @@ def grow_host(name: str, address: str, database: str | None, password: Path | No
     )
     switch = DatabaseSwitch(_ROOT)
     with production_host.lock_host(options):
+        changed = not _has_switched() or presence.exists(_WORK_DIRECTORY)
         if not _has_switched():
             try:
                 _convert(options, switch)
@@ -79,12 +81,14 @@ def grow_host(name: str, address: str, database: str | None, password: Path | No
         if presence.exists(_WORK_DIRECTORY):
             _finish(options, switch)
         _require_grown_as_requested(options, database)
-    if as_json:
-        print_json(GrowthReport(name, address, engine.format_display_name(database)))
     via = f"root@{parse_tcp_address(address)[0]}"
     adding = format_remote_command("host", "add", "--via", via, "--key", "FILE", "root@HOST")
-    print_message(f"{name} is ready for other hosts", f"next, on your own Linux computer: {adding}")
-    return ExitStatus.DONE
+    verdict = f"{name} is {'' if changed else 'already '}ready for other hosts"
+    return Result(
+        report=GrowthReport(name, address, engine.format_display_name(database)),
+        changed=changed,
+        headlines=[Remark(verdict, [f"next, on your own Linux computer: {adding}"])],
+    )
 
 
 def _has_switched() -> bool:

@@ -23,16 +23,17 @@ from keystead.errors import ForbiddenError, PeerUnavailable, UnreachableError, U
 from keystead.host import service_names
 from keystead.host.advice import format_command
 from keystead.host.config import pods
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, print_message
 from keystead.host.waiting import poll
 from keystead.output.printing import TerminalDialog
+from keystead.output.result import Result
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork, parse_socket_path
 
 _POLL_INTERVAL_SECONDS: Final = 3.0
 
 
-def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: int, *, as_json: bool) -> int:
+def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: int) -> Result:
     """Admit new pods and remove lost ones; raises OperatorError. Repeating the command resumes it."""
     cluster = get_selected_cluster()
     if cluster is None:
@@ -47,22 +48,17 @@ def admit_pods(approval: Approval, tls_names: Sequence[str], timeout_seconds: in
         print_message(f"changes of the domain {state.domain.hex()}:", *lines)
         _warn_about_lost_volumes(state, keys)
         approval.confirm("Sign these changes?")
-    request = None
     try:
         _install_changes(cluster, state, changes, approval, timeout_seconds)
         print_message("adding any new volumes to the backups; if this is interrupted, repeat the command")
         # An update that has waited for the admitted pod now restarts the others.
-        _repeat_until_reachable(
-            cluster, workloads, timeout_seconds, partial(pin_new_volumes, cluster, TerminalDialog())
-        )
+        pin = partial(pin_new_volumes, cluster, TerminalDialog())
+        changed = _repeat_until_reachable(cluster, workloads, timeout_seconds, pin) or bool(changes)
     except SignaturesMissingError as missing:
-        request = str(missing.request)
-        missing.print_next_steps()
-    if as_json:
-        print_json({"changes": lines, "request": request})
-    elif request is None:
-        print_lines("the domain lists the keys of all pods")
-    return ExitStatus.DONE if request is None else ExitStatus.WAITING
+        report = {"changes": lines, "request": str(missing.request)}
+        return Result(report=report, changed=True, remarks=[missing.describe_next_steps()], status=ExitStatus.WAITING)
+    verdict = f"the domain {'lists' if changed else 'already lists'} the keys of all pods"
+    return Result(report={"changes": lines, "request": None}, changed=changed, lines=[verdict])
 
 
 def _survey_pods(

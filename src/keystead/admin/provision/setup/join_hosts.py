@@ -48,6 +48,7 @@ from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark, Result
 from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE
 from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorPublicKey
@@ -254,18 +255,28 @@ def read_public_documents(data: Path) -> dict[str, bytes]:
     return documents
 
 
-def write_invitation(root: Path, address: str | None, output: Path, *, as_json: bool) -> int:
-    """Write an invitation, and print the command that uses it."""
+def write_invitation(root: Path, address: str | None, output: Path) -> Result:
+    """Write an invitation, and name the command that uses it."""
     invitation = create_invitation(root, address)
     content = encode_invitation(invitation)
-    files.write_new_file(output, content)
+
+    def identify(file: bytes) -> bytes | None:
+        with suppress(msgspec.DecodeError):
+            return file if msgspec.json.decode(file, type=Invitation).domain == invitation.domain else None
+        return None
+
+    changed = files.update_own_file(output, content, identify, "choose another file")
     fingerprint = compute_document_fingerprint(content)
-    if as_json:
-        print_json({"invitation": str(output), "domain": invitation.domain, "fingerprint": fingerprint})
-    print_message(f"the fingerprint of {output.name} is {fingerprint}")
     joining = format_command("join", output.name, "--fingerprint", fingerprint, *_suggest_join_options(root))
-    print_message(f"written: {output}; next, on the new host: {joining}")
-    return ExitStatus.DONE
+    return Result(
+        report={"invitation": str(output), "domain": invitation.domain, "fingerprint": fingerprint},
+        changed=changed,
+        headlines=[Remark(f"{'written' if changed else 'already written'}: {output}")],
+        remarks=[
+            Remark(f"the fingerprint of {output.name} is {fingerprint}"),
+            Remark(f"next, on the new host: {joining}"),
+        ],
+    )
 
 
 def _suggest_join_options(root: Path) -> Iterator[str]:
@@ -280,8 +291,8 @@ def _suggest_join_options(root: Path) -> Iterator[str]:
 
 
 def accept_join_request(
-    root: Path, application: Path, expected_fingerprint: str | None, *, yes: bool = False, as_json: bool
-) -> int:
+    root: Path, application: Path, expected_fingerprint: str | None, *, yes: bool = False
+) -> Result:
     """Record the address of a new host, so that this host's services can use its services."""
     applicant, change = read_join_request(application)
     fingerprint = compute_host_fingerprint(change)
@@ -300,18 +311,16 @@ def accept_join_request(
                 yes=yes,
                 otherwise="if both are to run, set the new host up again with another --name",
             )
-    hosts = [*(entry for entry in known if entry.name != applicant.host.name), applicant.host]
-    _write_file_listing_other_hosts(root, hosts)
-    if as_json:
-        print_json(
-            {"hosts": [entry.name for entry in hosts], "fingerprint": fingerprint, "address": applicant.host.address}
-        )
-    print_message(f"the fingerprint of {applicant.host.name} is {fingerprint}")
-    print_message(
-        f"this host uses the services of {applicant.host.name} at {applicant.host.address} as soon as a quorum has "
-        "approved it"
+    host = applicant.host
+    hosts = known if host in known else [*(entry for entry in known if entry.name != host.name), host]
+    changed = _write_file_listing_other_hosts(root, hosts)
+    verdict = f"{'accepted' if changed else 'already accepted'} {host.name} at {host.address}"
+    return Result(
+        report={"hosts": [entry.name for entry in hosts], "fingerprint": fingerprint, "address": host.address},
+        changed=changed,
+        headlines=[Remark(f"{verdict}; this host uses its services as soon as a quorum has approved it")],
+        remarks=[Remark(f"the fingerprint of {host.name} is {fingerprint}")],
     )
-    return ExitStatus.DONE
 
 
 def read_link_configuration(root: Path) -> tuple[Installation, schema.LinkConfiguration]:
@@ -337,11 +346,15 @@ def _read_other_hosts(root: Path) -> list[PeerHost]:
     return [] if found is None else found.hosts
 
 
-def _write_file_listing_other_hosts(root: Path, hosts: list[PeerHost]) -> None:
-    """Write the file that lists the other hosts for this host's services."""
+def _write_file_listing_other_hosts(root: Path, hosts: list[PeerHost]) -> bool:
+    """Write the file that lists the other hosts for this host's services, and return whether it has changed."""
     _, link = read_link_configuration(root)
     file = prepend_root_directory(root, production.HOSTS_FILE)
-    system.HostDisk(file.parent, public=True).write(file.name, dump(PeerHostAddresses(link.sockets, hosts)).encode())
+    disk, content = system.HostDisk(file.parent, public=True), dump(PeerHostAddresses(link.sockets, hosts)).encode()
+    if disk.read(file.name) == content:
+        return False
+    disk.write(file.name, content)
+    return True
 
 
 def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) -> int:

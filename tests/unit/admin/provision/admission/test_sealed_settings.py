@@ -4,6 +4,7 @@ import base64
 import json
 import shlex
 from pathlib import Path
+from subprocess import CompletedProcess
 
 import pytest
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from keystead.core.domain.quorum import QuorumRules
 from keystead.errors import ForbiddenError
 from keystead.host.data_directory import DataDirectory
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
+from tests.twice import run_twice
 from tests.unit.admin.provision.host_files import make_host
 
 TLS_KEY = "var/lib/keystead/cryptography/tls.key"
@@ -53,6 +55,18 @@ def test_the_advised_commands_bring_certificates_and_services(
     assert not (receiver / REQUEST_KEY).exists()
 
 
+def test_each_command_can_run_twice(sender: Path, receiver: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    def run(*words: str) -> CompletedProcess[str]:
+        capsys.readouterr()
+        return CompletedProcess(words, run_cli(list(words)), *capsys.readouterr())
+
+    asked, _ = run_twice(run, "host settings request", "request", "--root", receiver)
+    sent, _ = run_twice(run, "host settings send", "request", "--fingerprint", asked["fingerprint"], "--root", sender)
+    run_twice(run, "host settings receive", sent["file"], "--fingerprint", sent["fingerprint"], "--root", receiver)
+    assert run("host", "settings", "request", "password", "--root", str(receiver)).returncode
+    assert Path("password").read_text() == "of the database\n"
+
+
 def test_a_substituted_request_gets_no_answer(sender: Path, receiver: Path) -> None:
     compared = compute_document_fingerprint(sealed_settings.create_request(receiver))
     with pytest.raises(ForbiddenError, match="fingerprint of the request"):
@@ -86,8 +100,11 @@ def test_settings_of_another_installation_are_refused(sender: Path, receiver: Pa
 def test_old_settings_cannot_be_replayed(sender: Path, receiver: Path) -> None:
     old = answer(sender, sealed_settings.create_request(receiver))
     sealed_settings.receive_settings(receiver, *old)
+    (receiver / TLS_KEY).write_text("newer")
+    assert not sealed_settings.receive_settings(receiver, *old)
+    assert (receiver / TLS_KEY).read_text() == "newer"
     with pytest.raises(ForbiddenError, match="received them already"):
-        sealed_settings.receive_settings(receiver, *old)
+        sealed_settings.receive_settings(receiver, old[0], "another fingerprint")
     sealed_settings.create_request(receiver)
     with pytest.raises(ForbiddenError, match="answer another request"):
         sealed_settings.receive_settings(receiver, *old)

@@ -151,7 +151,7 @@ def test_another_invitation_is_refused(tmp_path: Path, capsys: pytest.CaptureFix
 
 def test_a_join_request_with_another_fingerprint_is_not_accepted(join_request_file: Path, tmp_path: Path) -> None:
     with pytest.raises(ForbiddenError, match="fingerprint"):
-        join_hosts.accept_join_request(tmp_path, join_request_file, "0000", as_json=False)
+        join_hosts.accept_join_request(tmp_path, join_request_file, "0000")
 
 
 def test_accepting_a_host_with_a_known_name_replaces_the_other_only_if_confirmed(
