@@ -13,6 +13,7 @@ from keystead.errors import ForbiddenError
 from keystead.host import volumes
 from keystead.host.exit_status import ExitStatus
 from keystead.host.system import HostDisk
+from keystead.output import printing
 from keystead.output.printing import TerminalDialog, print_result
 from keystead.output.result import Remark, Result
 from tests.simulators.backup_host import site
@@ -30,7 +31,8 @@ def test_a_successful_command_has_at_most_two_lines_of_remarks(site, host, monke
         return print_result(result, **options)
 
     results = []
-    monkeypatch.setattr(backup_cli, "print_result", record)
+    monkeypatch.setattr(backup_cli, "print_result", record, raising=False)
+    monkeypatch.setattr(printing, "print_result", record)
     monkeypatch.setattr(volumes, "is_lost_with", lambda *_: False)
     data = f"--data {host.data}"
     for command, limit in (
