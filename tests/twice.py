@@ -19,5 +19,7 @@ def run_twice(run, command, *arguments, status=0):
         finished = run(*command.split(), *map(str, arguments), "--json")
         assert finished.returncode == status, finished.stderr
         reports.append(json.loads(finished.stdout))
-    assert [report["changed"] for report in reports] == [True, COMMANDS[command].effect is Effect.ACTS_AGAIN]
+    entries = [report if isinstance(report, list) else [report] for report in reports]
+    changed = [any(entry["changed"] for entry in each) for each in entries]
+    assert changed == [True, COMMANDS[command].effect is Effect.ACTS_AGAIN]
     return reports

@@ -221,7 +221,7 @@ def test_a_host_gets_an_event_reader_later(site: Site, tmp_path: Path, monkeypat
     site.type_command(host, setting_up)
     old.require_decrypted()
     host.run("systemctl start keystead-coordinator")
-    write_model(tmp_path, as_json=False)
+    write_model(tmp_path)
     monkeypatch.setenv("AWS_DATA_PATH", str(tmp_path))
     own = site.create_client(host.name, service="keystead")
     decrypts = [{"AttributeKey": "EventName", "AttributeValue": "Decrypt"}]

@@ -5,8 +5,17 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption, is_data_directory_named
+from keystead.cli.completion import complete_key_name
+from keystead.cli.options import (
+    RARE_OPTIONS,
+    DataOption,
+    DomainDirectoryOption,
+    DomainIdOption,
+    JsonOption,
+    is_data_directory_named,
+)
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 TrailsOption = Annotated[
     list[Path] | None,
@@ -15,6 +24,7 @@ TrailsOption = Annotated[
         metavar="DIRECTORY",
         help="Directory with a copy of a data directory's audit trails, or of one trail, such as module-1/audit. "
         "Can be repeated.",
+        rich_help_panel=RARE_OPTIONS,
     ),
 ]
 
@@ -24,10 +34,13 @@ ArchiveOption = Annotated[
         "--archive",
         metavar="DIRECTORY-OR-URL",
         help="Also read the audit files in this archive, such as s3://BUCKET/PREFIX.",
+        rich_help_panel=RARE_OPTIONS,
     ),
 ]
 
-KeyFilterOption = Annotated[str, typer.Option(help="Only requests for this key (name, ID or ARN).")]
+KeyFilterOption = Annotated[
+    str, typer.Option(help="Only requests for this key (name, ID or ARN).", autocompletion=complete_key_name)
+]
 PrincipalFilterOption = Annotated[
     str,
     typer.Option(help="Only this principal: NAME, user/NAME, role/NAME, root, an ARN, or a login's ISSUER|SUBJECT."),
@@ -58,7 +71,10 @@ def show(  # noqa: PLR0913, options of a command
     ] = None,
     operation: OperationFilterOption = "",
     request: Annotated[
-        str, typer.Option(metavar="ID", help="Only the request with this ID, as returned to the client.")
+        str,
+        typer.Option(
+            metavar="ID", help="Only the request with this ID, as returned to the client.", rich_help_panel=RARE_OPTIONS
+        ),
     ] = "",
     since: SinceOption = "",
     until: UntilOption = "",
@@ -67,14 +83,16 @@ def show(  # noqa: PLR0913, options of a command
     archive: ArchiveOption = "",
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_json: JsonOption = False,
-) -> None:
-    """Show who did what with which key, user or role, and the result. With --json, print AWS CloudTrail events.
+) -> Result | None:
+    """Show who did what with which key, user or role.
 
-    A terminal shows current names and the access key. Pipes and files get ARNs.
+    A terminal shows current names and the access key. Pipes and files get ARNs, and --json AWS CloudTrail events.
 
     A change of a key shows NotStored: if the database refused it, and MaybeStored: if storing it was not confirmed.
 
     Successful IAM and STS reads, and S3 requests that use no key, are not in audit trails.
+
+    Example: keystead audit show --key orders --since 2h
     """
     from keystead.admin.audit.trails import AuditFilterOptions, show_audit_records
 
@@ -88,7 +106,7 @@ def show(  # noqa: PLR0913, options of a command
         failed=failed,
         access_key=access_key,
     )
-    raise typer.Exit(show_audit_records(data, tuple(trail or ()), archive, filter_options, as_json=as_json))
+    return show_audit_records(data, tuple(trail or ()), archive, filter_options, as_json=as_json)
 
 
 @app.command()
@@ -119,8 +137,7 @@ def verify(  # noqa: PLR0913, options of a command
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Verify that no audit record was changed, removed or inserted, and in which period. Exits with 1 if one was.
 
     Exits with 6 if something could not be verified, such as the signers of a copy.
@@ -135,17 +152,15 @@ def verify(  # noqa: PLR0913, options of a command
     source = DomainDocumentLocation(
         data=data, directory=domain_directory, domain=domain, is_data_named=is_data_directory_named(context)
     )
-    status = verify_trails(
+    return verify_trails(
         source,
         tuple(trail or ()),
         archive,
         tuple(head or ()),
-        as_json=as_json,
         acknowledge=acknowledge,
         allow_missing_start=allow_missing_start,
         accepted_breaks=accept_break or (),
     )
-    raise typer.Exit(status)
 
 
 def count_requests(  # noqa: PLR0913, options of a command
@@ -160,7 +175,7 @@ def count_requests(  # noqa: PLR0913, options of a command
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     as_csv: Annotated[bool, typer.Option("--csv", help="Print comma-separated values.")] = False,
     as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Count requests by hour, account, key, operation, and the service that acted for the caller."""
     from keystead.admin.audit.trails import AuditFilterOptions
     from keystead.admin.audit.usage import show_request_counts
@@ -168,6 +183,4 @@ def count_requests(  # noqa: PLR0913, options of a command
     filter_options = AuditFilterOptions(
         key=key, principal=principal, operation=operation, request="", since=since, until=until, failed=False
     )
-    raise typer.Exit(
-        show_request_counts(data, tuple(trail or ()), archive, filter_options, as_csv=as_csv, as_json=as_json)
-    )
+    return show_request_counts(data, tuple(trail or ()), archive, filter_options, as_csv=as_csv, as_json=as_json)

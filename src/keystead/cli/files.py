@@ -6,11 +6,13 @@ from typing import Annotated
 
 import typer
 
+from keystead.cli.completion import complete_key_name
 from keystead.cli.connection_options import add_connection_options
-from keystead.cli.options import JsonOption
+from keystead.cli.options import RARE_OPTIONS, JsonOption
 from keystead.errors import UsageError
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.client_options import ConnectionOptions
+from keystead.output.result import Result
 
 SourcesArgument = Annotated[
     list[str] | None,
@@ -34,6 +36,7 @@ ExcludeOption = Annotated[
     typer.Option(
         metavar="PATTERN",
         help="Leave out the files and directories whose paths end like this, such as '*.log'. Can be repeated.",
+        rich_help_panel=RARE_OPTIONS,
     ),
 ]
 
@@ -45,7 +48,11 @@ def encrypt(  # noqa: PLR0913 - one for each option
     key: Annotated[
         list[str],
         typer.Option(
-            "--key", "-k", metavar="KEY", help="Name, ID or ARN of the key. If repeated, each key can decrypt."
+            "--key",
+            "-k",
+            metavar="KEY",
+            help="Name, ID or ARN of the key. If repeated, each key can decrypt.",
+            autocompletion=complete_key_name,
         ),
     ],
     output: OutputOption = "-",
@@ -58,27 +65,32 @@ def encrypt(  # noqa: PLR0913 - one for each option
     force: ForceOption = False,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
-) -> None:
-    """Encrypt files, directories or a pipe of any size, in the format of the AWS Encryption SDK.
+) -> Result:
+    """Encrypt files, directories or a pipe of any size.
+
+    The output has the format of the AWS Encryption SDK.
 
     With --output-dir, each output gets the suffix .enc. A directory keeps its name, and DIRECTORY/. means its content.
     A repeated command keeps the outputs that match their inputs. It exits with 6 if some files were not encrypted.
+
+    Example: keystead encrypt --key orders invoice.pdf -o invoice.pdf.enc
     """
     from keystead.client.file_trees import encrypt_files
     from keystead.client.files import FileOptions, encrypt_file
 
+    if not output_dir:
+        refuse_json_with_data(output, as_json=as_json)
     pairs = parse_unique_pairs(context, "--context")
     options = FileOptions(
         output=_choose_output(output, output_dir),
         keys=key,
         context=pairs,
         force=force,
-        as_json=as_json,
         exclude=exclude or (),
     )
     if output_dir:
-        raise typer.Exit(encrypt_files(connection, source or ["-"], options))
-    raise typer.Exit(encrypt_file(connection, _require_single_file(source), options))
+        return encrypt_files(connection, source or ["-"], options)
+    return encrypt_file(connection, _require_single_file(source), options)
 
 
 @add_connection_options
@@ -93,6 +105,7 @@ def decrypt(  # noqa: PLR0913 - one for each option
             metavar="KEY",
             help="Fail unless the input was encrypted with this key (name, ID or ARN). Repeat it to accept several.",
             show_default="any key of your account",
+            autocompletion=complete_key_name,
         ),
     ] = None,
     output: OutputOption = "-",
@@ -105,27 +118,40 @@ def decrypt(  # noqa: PLR0913 - one for each option
     force: ForceOption = False,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
-) -> None:
-    """Decrypt files, directories or a pipe that 'keystead encrypt' or an AWS Encryption SDK has encrypted.
+) -> Result:
+    """Decrypt files, directories or a pipe.
+
+    The input comes from 'keystead encrypt' or from an AWS Encryption SDK.
 
     With --output-dir, each output loses the suffix .enc. A directory keeps its name, and DIRECTORY/. means its content.
     A repeated command keeps the outputs that match their inputs. It exits with 6 if some files were not decrypted.
+
+    Example: keystead decrypt invoice.pdf.enc -o invoice.pdf
     """
     from keystead.client.file_trees import decrypt_files
     from keystead.client.files import FileOptions, decrypt_file
 
+    if not output_dir:
+        refuse_json_with_data(output, as_json=as_json)
     pairs = parse_unique_pairs(context, "--context")
     options = FileOptions(
         output=_choose_output(output, output_dir),
         keys=key or (),
         context=pairs,
         force=force,
-        as_json=as_json,
         exclude=exclude or (),
     )
     if output_dir:
-        raise typer.Exit(decrypt_files(connection, source or ["-"], options))
-    raise typer.Exit(decrypt_file(connection, _require_single_file(source), options))
+        return decrypt_files(connection, source or ["-"], options)
+    return decrypt_file(connection, _require_single_file(source), options)
+
+
+def refuse_json_with_data(output: str, *, as_json: bool) -> None:
+    """Raise UsageError if both would go to standard output."""
+    from keystead.client.streams import is_standard_output
+
+    if as_json and is_standard_output(output):
+        raise UsageError("with --json, the data cannot also go to standard output", "name a file with --output")
 
 
 def _choose_output(file: str, directory: str | None) -> str:
@@ -149,7 +175,11 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     key: Annotated[
         list[str] | None,
         typer.Option(
-            "--key", "-k", metavar="KEY", help="The new key of each file. Can be repeated, also for the keys that stay."
+            "--key",
+            "-k",
+            metavar="KEY",
+            help="The new key of each file. Can be repeated, also for the keys that stay.",
+            autocompletion=complete_key_name,
         ),
     ] = None,
     context: Annotated[
@@ -187,12 +217,12 @@ def reencrypt(  # noqa: PLR0913 - one for each option
         typer.Option(
             metavar="KEY",
             help="Let files with several keys lose this one: a name, ID, ARN or PROVIDER/NAME. Can be repeated.",
+            autocompletion=complete_key_name,
         ),
     ] = None,
     exclude: ExcludeOption = None,
     connection: ConnectionOptions,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Encrypt files again in place, with new data keys. By default, they keep their keys, context and permissions.
 
     The files then need the newest material of their keys, which a restore of an earlier backup loses. After a key was
@@ -223,7 +253,7 @@ def reencrypt(  # noqa: PLR0913 - one for each option
     )
     if both := sorted(changes.context.keys() & changes.removed_context):
         raise UsageError(f"{both[0]} would be both added to the context and removed", "omit one of the two")
-    raise typer.Exit(reencrypt_files(connection, files, changes, exclude=exclude or (), as_json=as_json))
+    return reencrypt_files(connection, files, changes, exclude=exclude or ())
 
 
 @add_connection_options
@@ -241,7 +271,7 @@ def inspect(
     exclude: ExcludeOption = None,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Show the keys, key versions and context of encrypted files without decrypting them. Needs no credentials.
 
     Only decrypting a file verifies these values.
@@ -249,5 +279,7 @@ def inspect(
     from keystead.client.file_headers import inspect_files, list_outdated_files
     from keystead.client.windows import expand_wildcards
 
-    run = list_outdated_files if outdated else inspect_files
-    raise typer.Exit(run(connection, expand_wildcards(files), exclude or (), as_json=as_json))
+    if outdated:
+        return list_outdated_files(connection, expand_wildcards(files), exclude or ())
+    # Only the text has the names of the keys, for which the command asks the service.
+    return inspect_files(None if as_json else connection, expand_wildcards(files), exclude or ())

@@ -7,6 +7,7 @@ import typer
 
 from keystead.cli.options import DataOption, JsonOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 
 def login(  # noqa: PLR0913, options of a command
@@ -42,8 +43,7 @@ def login(  # noqa: PLR0913, options of a command
         ),
     ] = "",
     scope: Annotated[str, typer.Option(help="OAuth scopes to request.")] = "openid email profile offline_access",
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Sign in with your identity provider and print role credentials. Use --json for AWS credential_process.
 
     If the provider has issued a client secret, put it in KEYSTEAD_CLIENT_SECRET.
@@ -67,7 +67,7 @@ def login(  # noqa: PLR0913, options of a command
         port=port,
         redirect_uri=redirect_uri,
     )
-    raise typer.Exit(sign_in(options, as_json=as_json))
+    return sign_in(options)
 
 
 def create_local_access_key(

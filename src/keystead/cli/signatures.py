@@ -8,12 +8,14 @@ from typing import Annotated
 
 import typer
 
+from keystead.cli.completion import complete_key_name
 from keystead.cli.connection_options import add_connection_options
-from keystead.cli.files import ExcludeOption, ForceOption, PathsArgument
+from keystead.cli.files import ExcludeOption, ForceOption, PathsArgument, refuse_json_with_data
 from keystead.cli.options import JsonOption
 from keystead.errors import OperatorError, UsageError
 from keystead.host.advice import format_remote_command
 from keystead.host.client_options import ConnectionOptions
+from keystead.output.result import Result
 
 AlgorithmOption = Annotated[
     str | None,
@@ -29,7 +31,12 @@ AlgorithmOption = Annotated[
 def sign(
     source: PathsArgument,
     *,
-    key: Annotated[str, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.")],
+    key: Annotated[
+        str,
+        typer.Option(
+            "--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.", autocompletion=complete_key_name
+        ),
+    ],
     output: Annotated[
         str | None, typer.Option("--output", "-o", metavar="FILE", help="The signature.", show_default="FILE.sig")
     ] = None,
@@ -38,7 +45,7 @@ def sign(
     force: ForceOption = False,
     connection: ConnectionOptions,
     as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Sign files, directories or a pipe. With an RSA or ECDSA key, they can have any size.
 
     With several files, it keeps the signatures that are valid, and exits with 6 if some files were not signed.
@@ -46,19 +53,26 @@ def sign(
     from keystead.client.many_files import find_single_file
     from keystead.client.signatures import SignatureOptions, sign_file, sign_files
 
-    options = SignatureOptions(key=key, algorithm=algorithm, force=force, as_json=as_json, exclude=exclude or ())
+    options = SignatureOptions(key=key, algorithm=algorithm, force=force, exclude=exclude or ())
     if not exclude and (single := find_single_file(source)) is not None:
-        raise typer.Exit(sign_file(connection, single, output, options))
+        if output is not None:
+            refuse_json_with_data(output, as_json=as_json)
+        return sign_file(connection, single, output, options)
     if output is not None:
         raise UsageError("--output names the signature of one file", "omit it: each signature goes beside its file")
-    raise typer.Exit(sign_files(connection, source, options))
+    return sign_files(connection, source, options)
 
 
 @add_connection_options
 def verify(
     source: PathsArgument,
     *,
-    key: Annotated[str | None, typer.Option("--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.")] = None,
+    key: Annotated[
+        str | None,
+        typer.Option(
+            "--key", "-k", metavar="KEY", help="Name, ID or ARN of the key.", autocompletion=complete_key_name
+        ),
+    ] = None,
     public_key: Annotated[
         str | None, typer.Option(metavar="FILE", help="Verify offline, with the output of keystead key public.")
     ] = None,
@@ -68,8 +82,7 @@ def verify(
     algorithm: AlgorithmOption = None,
     exclude: ExcludeOption = None,
     connection: ConnectionOptions,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Verify the signatures of files, directories or a pipe.
 
     Exits with 3 if the signature is not valid. With several files, exits with 6 if only some are valid.
@@ -88,14 +101,13 @@ def verify(
             key=key or public_key or "",
             is_offline=key is None,
             algorithm=algorithm,
-            as_json=as_json,
             exclude=exclude or (),
         )
         if single is not None:
-            raise typer.Exit(verify_file(connection, single, signature, options))
+            return verify_file(connection, single, signature, options)
     if signature is not None:
         raise UsageError("--signature belongs to one file", "omit it: each signature must be beside its file")
-    raise typer.Exit(verify_files(connection, source, options))
+    return verify_files(connection, source, options)
 
 
 @contextmanager

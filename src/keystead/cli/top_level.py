@@ -114,7 +114,7 @@ def serve_console_page(
     """Serve a local web console for keys, audit events and the domain, using your own AWS credentials."""
     from keystead.client.web_console.command import serve_console
 
-    raise typer.Exit(serve_console(connection, port, as_json=as_json))
+    serve_console(connection, port, as_json=as_json)
 
 
 @app.command("client-model")
@@ -123,13 +123,12 @@ def install_boto3_service_model(
     directory: Annotated[
         str, typer.Option(metavar="DIRECTORY", help="Directory from which boto3 and the AWS CLI load service models.")
     ] = "~/.aws/models",
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Add Keystead's extra operations, such as aws keystead encrypt-batch, to boto3 and the AWS CLI."""
     from keystead.client.client_model import write_model
 
     expanded = os.path.expanduser(directory)  # noqa: PTH111 - Path would also expand ./~
-    raise typer.Exit(write_model(Path(expanded), as_json=as_json))
+    return write_model(Path(expanded))
 
 
 @app.command("status")

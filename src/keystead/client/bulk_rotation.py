@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 import msgspec
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
 
 _SEARCH_PAGE_SIZE: Final = 100
+_DAY_MS: Final = 86_400_000
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -38,6 +40,10 @@ class Candidate(msgspec.Struct, frozen=True):
     obstacle: str = ""
     """Why new material cannot be generated for it here, and what to do instead."""
     has_unread_rotations: bool = False
+    never_rotates: bool = False
+    """Whether the obstacle is the key's kind or its deletion, so that ``--all`` does not mean this key."""
+    schedule: Mapping[str, Any] = {}
+    """The member ``Rotation`` of SearchKeys."""
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -45,8 +51,9 @@ class Outcome(msgspec.Struct, frozen=True):
 
     id: str
     name: str
-    result: Literal["rotated", "skipped", "pending", "failed"]
+    result: Literal["rotated", "scheduled", "skipped", "pending", "failed"]
     reason: str = ""
+    changed: bool = False
 
 
 def rotate_keys(options: ConnectionOptions, names: Sequence[str], since: int | None, dialog: Dialog) -> Result:
@@ -69,7 +76,39 @@ def rotate_keys(options: ConnectionOptions, names: Sequence[str], since: int | N
                 old_materials[key.id] = key.metadata.get("CurrentKeyMaterialId")
         for key_id in old_materials.keys() - wait_for_new_material(client, old_materials):
             outcomes[key_id] = msgspec.structs.replace(outcomes[key_id], result="rotated", reason="")
-    return _build_result(list(outcomes.values()))
+    return _build_result(list(outcomes.values()), ("rotated", "skipped", "pending", "failed"), "use their old material")
+
+
+def schedule_rotations(options: ConnectionOptions, days: int, dialog: Dialog) -> Result:
+    """Make all keys rotate at least every ``days`` days; raises OperatorError."""
+    outcomes = []
+    with connect(options) as client:
+        keys = list(search_keys(client))
+        for number, key in enumerate(keys, 1):
+            outcomes.append(_schedule_rotation(client, key, days))
+            dialog.report_progress(f"{number} of {len(keys)}: {key.name}: {outcomes[-1].result}")
+    return _build_result(outcomes, ("scheduled", "skipped", "failed"), f"may not rotate every {days} days")
+
+
+def _schedule_rotation(client: KmsClient, key: Candidate, days: int) -> Outcome:
+    outcome = partial(Outcome, key.id.rpartition("/")[2], key.name)
+    period = key.schedule.get("PeriodInDays")
+    if key.never_rotates or key.metadata["Origin"] == "EXTERNAL":  # imported keys cannot rotate automatically
+        return outcome("skipped", key.obstacle)
+    if period is None:
+        return outcome("failed", "its period cannot be read, and may be shorter; allow kms:GetKeyRotationStatus")
+    if 0 < period <= days:
+        return outcome("skipped")
+    if key.obstacle:
+        return outcome("failed", key.obstacle)
+    try:
+        # The new period counts from now, which must not put off a rotation that is due sooner.
+        if period and key.schedule["NextDate"] * 1000 < HostClock().now() + days * _DAY_MS:
+            client.request("RotateKeyOnDemand", KeyId=key.id)
+        client.request("EnableKeyRotation", KeyId=key.id, RotationPeriodInDays=days)
+    except errors.ServiceError as error:
+        return outcome("failed", str(error))
+    return outcome("scheduled", changed=True)
 
 
 def search_keys(client: KmsClient) -> Iterator[Candidate]:
@@ -78,10 +117,11 @@ def search_keys(client: KmsClient) -> Iterator[Candidate]:
         metadata, rotation = found["KeyMetadata"], found.get("Rotation", {})
         name = min(found["Aliases"], default=metadata["KeyId"]).removeprefix(ALIAS_PREFIX)
         date = _date_material(metadata, rotation.get("LastDate") or rotation.get("FirstDate"))
-        obstacle = "it protects a KMIP object; have its client re-key" if found.get("KmipClient") else ""
-        yield Candidate(
-            name, metadata["Arn"], metadata, date, obstacle or _find_obstacle(metadata), "Count" not in rotation
-        )
+        lasting = "it protects a KMIP object; have its client re-key" if found.get("KmipClient") else ""
+        lasting = lasting or _find_lasting_obstacle(metadata)
+        obstacle = lasting or _find_obstacle(metadata)
+        is_unread = "Count" not in rotation
+        yield Candidate(name, metadata["Arn"], metadata, date, obstacle, is_unread, bool(lasting), rotation)
 
 
 def _look_up_keys(client: KmsClient, names: Sequence[str], *, with_dates: bool) -> list[Candidate]:
@@ -96,7 +136,8 @@ def _look_up_keys(client: KmsClient, names: Sequence[str], *, with_dates: bool) 
             keys.setdefault(key_id, Candidate(name, key_id, {}, round(1000 * (last_rotation or 0)), "", is_unread))
             continue
         date = _date_material(metadata, last_rotation)
-        keys.setdefault(metadata["Arn"], Candidate(name, key_id, metadata, date, _find_obstacle(metadata), is_unread))
+        obstacle = _find_lasting_obstacle(metadata) or _find_obstacle(metadata)
+        keys.setdefault(metadata["Arn"], Candidate(name, key_id, metadata, date, obstacle, is_unread))
     return list(keys.values())
 
 
@@ -114,12 +155,18 @@ def _date_material(metadata: Mapping[str, Any], known_date: float | None) -> int
     return round(1000 * (known_date or creation_date))
 
 
-def _find_obstacle(metadata: Mapping[str, Any]) -> str:
-    related = metadata.get("MultiRegionConfiguration", {})
+def _find_lasting_obstacle(metadata: Mapping[str, Any]) -> str:
     if metadata["KeyState"] in {"PendingDeletion", "PendingReplicaDeletion"}:
         return "it is pending deletion; rotate it if you cancel that"
     if metadata["KeySpec"] != SYMMETRIC_DEFAULT:
         return f"keys of the type {metadata['KeySpec']} do not rotate; create a new key"
+    if "CustomKeyStoreId" in metadata:
+        return "keys in a custom key store do not rotate; create a new key"
+    return ""
+
+
+def _find_obstacle(metadata: Mapping[str, Any]) -> str:
+    related = metadata.get("MultiRegionConfiguration", {})
     if metadata["Origin"] == "EXTERNAL":  # material that is waiting for a rotation may be as old as the current one
         return "its material is imported; import new material with --rotate"
     if related.get("MultiRegionKeyType") == "REPLICA":
@@ -132,7 +179,7 @@ def _rotate_key(client: KmsClient, key: Candidate, since: int | None) -> Outcome
     if since is not None and key.material_date >= max(since, 1):
         return Outcome(key_id, key.name, "skipped")
     if key.obstacle:
-        return Outcome(key_id, key.name, "failed", key.obstacle)
+        return Outcome(key_id, key.name, "skipped" if key.never_rotates else "failed", key.obstacle)
     if since is not None and key.has_unread_rotations:  # each repetition would use up one of its 25 rotations
         advice = "allow kms:ListKeyRotations, or omit --unless-rotated-since"
         return Outcome(key_id, key.name, "failed", f"its last rotation cannot be read; {advice}")
@@ -141,17 +188,24 @@ def _rotate_key(client: KmsClient, key: Candidate, since: int | None) -> Outcome
     except errors.ServiceError as error:
         return Outcome(key_id, key.name, "failed", str(error))
     if key_id.startswith("mrk-"):
-        return Outcome(key_id, key.name, "pending", "it uses its old material until every region has the new")
-    return Outcome(key_id, key.name, "rotated")
+        return Outcome(
+            key_id, key.name, "pending", "it uses its old material until every region has the new", changed=True
+        )
+    return Outcome(key_id, key.name, "rotated", changed=True)
 
 
-def _build_result(outcomes: Sequence[Outcome]) -> Result:
-    counts = Counter(outcome.result for outcome in outcomes)
-    summary = ", ".join(f"{counts[result]} {result}" for result in ("rotated", "skipped", "pending", "failed"))
-    remaining = [f"{outcome.name}: {outcome.reason}" for outcome in outcomes if outcome.reason]
+def _build_result(outcomes: Sequence[Outcome], results: Sequence[str], lack: str) -> Result:
+    counts = Counter[str](outcome.result for outcome in outcomes)
+    exempt: list[str] = []
+    remaining: list[str] = []
+    for outcome in outcomes:
+        if outcome.reason:
+            (exempt if outcome.result == "skipped" else remaining).append(f"{outcome.name}: {outcome.reason}")
+    remarks = [Remark(f"skipped, because they cannot rotate: {len(exempt)}", exempt)] if exempt else []
     return Result(
         report=outcomes,
-        lines=[f"keys: {summary}"],
-        remarks=[Remark("these keys still use their old material:", remaining)] if remaining else [],
+        changed=any(outcome.changed for outcome in outcomes),
+        lines=["keys: " + ", ".join(f"{counts[result]} {result}" for result in results)],
+        remarks=[*remarks, Remark(f"these keys still {lack}:", remaining)] if remaining else remarks,
         status=ExitStatus.WAITING if remaining else ExitStatus.DONE,
     )

@@ -15,8 +15,8 @@ from keystead.core.protocols.aws_json.extension import KEYSTEAD_OPERATIONS, LOOK
 from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX, Shape
 from keystead.errors import OperatorError
 from keystead.host.output_file import PUBLIC_FILE_MODE, create_output_file
-from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.preview import Preview, announce_preview
+from keystead.output.result import Remark, Result
 
 _BOTOCORE_TYPES: Final[Mapping[object, str]] = {
     str: "string",
@@ -76,7 +76,7 @@ _WAITER_DELAY_SECONDS: Final = 60
 _WAITER_MAX_ATTEMPTS: Final = 60
 
 
-def write_model(directory: Path, *, as_json: bool) -> int:
+def write_model(directory: Path) -> Result:
     """Write the service model, paginators and waiters under a botocore model directory."""
     path = directory / SERVICE_NAME / _API_VERSION / "service-2.json"
     is_new = not os.path.lexists(path)
@@ -87,17 +87,23 @@ def write_model(directory: Path, *, as_json: bool) -> int:
     }
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        for name, content in contents.items():
-            with create_output_file(path.with_name(name), overwrite=True, advice="", mode=PUBLIC_FILE_MODE) as file:
-                file.write(msgspec.json.format(msgspec.json.encode(content)) + b"\n")
+        changed = [_write_json(path.with_name(name), content) for name, content in contents.items()]
     except OSError as error:
         raise OperatorError(f"cannot write {path}: {error.strerror}", "choose another --directory") from None
-    if as_json:
-        print_json({"model": str(path)})
-    print_message(f"written: {path}; try: aws {SERVICE_NAME} help")
     if is_new:  # no command sets a shredding rule, but the AWS CLI and boto3 need this model for that
         announce_preview(Preview.SHREDDING_RULES)
-    return ExitStatus.DONE
+    message = f"written: {path}; try: aws {SERVICE_NAME} help" if any(changed) else f"{path} is already up to date"
+    return Result(report={"model": str(path)}, changed=any(changed), headlines=[Remark(message)])
+
+
+def _write_json(path: Path, document: object) -> bool:
+    """Return whether the file had other content."""
+    content = msgspec.json.format(msgspec.json.encode(document)) + b"\n"
+    if os.path.isfile(path) and path.read_bytes() == content:  # noqa: PTH113 - the write reports any error
+        return False
+    with create_output_file(path, overwrite=True, advice="", mode=PUBLIC_FILE_MODE) as file:
+        file.write(content)
+    return True
 
 
 def build_service_model() -> dict[str, Any]:

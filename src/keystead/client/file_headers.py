@@ -1,6 +1,6 @@
 """``keystead inspect``: shows the keys, their versions and the context of encrypted files, without decrypting them."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -12,16 +12,16 @@ from keystead.client.connection import connect
 from keystead.client.input_files import Exclusions, InputFile
 from keystead.client.key_names import ALIAS_PREFIX
 from keystead.client.kms_client import KmsClient
-from keystead.client.many_files import REPEAT_ADVICE, print_skipped, search_paths
+from keystead.client.many_files import REPEAT_ADVICE, describe_skipped, search_paths
 from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.terminal import print_json, print_message, stream_lines
-from keystead.output.coverage import Coverage, Unread, report_unfinished
-from keystead.output.printing import print_fields
+from keystead.output.coverage import Coverage, Unread, add_failure, add_unfinished
+from keystead.output.result import Fields, Paths, Remark, Result
 
 ENCRYPTED_SUFFIXES: Final = (".enc", ".encrypted")
 """That of ``keystead encrypt``, and that of the AWS Encryption CLI."""
 PLAIN_FILE_REASON: Final = "not encrypted, or damaged"
+_SMALL_CIPHERTEXT_NOTE: Final = "is a result of Encrypt, which does not record its context"
 _MESSAGE_STARTS: Final = (b"\x01\x80", b"\x02\x04\x78", b"\x02\x05\x78", b"AYAB", b"AYAD", b"AgR4", b"AgV4")
 """How messages of the AWS Encryption SDK begin, in binary and in Base64."""
 
@@ -95,10 +95,8 @@ class OutdatedFiles(msgspec.Struct, frozen=True):
     coverage: Coverage
 
 
-def list_outdated_files(
-    connection: ConnectionOptions, paths: Sequence[str], exclude: Sequence[str], *, as_json: bool
-) -> int:
-    """Print the files that are under an old version of a key; return WAITING if some may be missing."""
+def list_outdated_files(connection: ConnectionOptions, paths: Sequence[str], exclude: Sequence[str]) -> Result:
+    """Return the files that are under an old version of a key. The status is WAITING if some may be missing."""
     search = FileSearch()
     search.read(paths, exclude)
     with connect(connection) as client:
@@ -106,23 +104,25 @@ def list_outdated_files(
     report = find_outdated_files(search, newest)
     count = len(report.outdated)
     verdict = f"{count} of {report.encrypted_files} encrypted files are under an old version of their key"
-    print_message(f"not all files could be checked; so far, {verdict}" if report.coverage.unread else verdict)
-    if as_json:
-        print_json(report)
-    else:
-        _print_paths(report.outdated)
-    print_skipped(report.skipped, PLAIN_FILE_REASON)
-    return report.coverage.report()
+    return Result(
+        report=report,
+        headlines=[Remark(f"not all files could be checked; so far, {verdict}" if report.coverage.unread else verdict)],
+        lines=[Paths(report.outdated)],
+        remarks=[
+            *_describe_escaped_paths(report.outdated),
+            *describe_skipped(report.skipped, PLAIN_FILE_REASON),
+            *report.coverage.list_remarks(),
+        ],
+        status=report.coverage.status,
+    )
 
 
-def _print_paths(paths: Sequence[str]) -> None:
-    """Print one path on each line, for another program to read."""
-    stream_lines(paths, keep=TYPOGRAPHIC_CHARACTERS)
+def _describe_escaped_paths(paths: Sequence[str]) -> Iterator[Remark]:
     if escaped := [path for path in paths if escape_unprintable(path, TYPOGRAPHIC_CHARACTERS) != path]:
-        print_message(
+        yield Remark(
             f"warning: {len(escaped)} of these names have control characters or are not UTF-8, and are printed with "
             f"escapes, such as {escaped[0]}",
-            "read them from --json, or re-encrypt their whole directory",
+            ["read them from --json, or re-encrypt their whole directory"],
         )
 
 
@@ -151,36 +151,32 @@ def find_outdated_files(search: FileSearch, newest: Mapping[str, int]) -> Outdat
     return OutdatedFiles(sorted(outdated), len(search.headers), search.skipped, coverage)
 
 
-def inspect_files(connection: ConnectionOptions, paths: Sequence[str], exclude: Sequence[str], *, as_json: bool) -> int:
-    """Print the header of each file, even if others fail; raises the last OperatorError if all do."""
+def inspect_files(connection: ConnectionOptions | None, paths: Sequence[str], exclude: Sequence[str]) -> Result:
+    """Return the header of each file, even if others fail. Without a connection, the result has no text."""
     search = FileSearch()
     search.read(paths, exclude)
-    for file in search.small_ciphertexts:
-        print_message(f"{file} is a result of Encrypt, which does not record its context")
-    if as_json:
-        _print_json_entries(search)
-    elif search.headers:
-        _print_headers(connection, search.headers)
-    print_skipped(search.skipped, PLAIN_FILE_REASON)
-    failures = list(search.failures.values())
-    for failure in failures if search.headers else failures[:-1]:
-        print_message(failure.problem, failure.next_step)
-    if not search.headers:
-        raise failures[-1]
-    problem = f"{len(failures)} of {len(failures) + len(search.headers)} files were not inspected"
-    return report_unfinished([Unread(problem, REPEAT_ADVICE)] if failures else [])
-
-
-def _print_json_entries(search: FileSearch) -> None:
     entries = [(file, header, "") for file, header in search.headers.items()]
     entries += [(file, messages.Header([], [], {}), error.problem) for file, error in search.failures.items()]
-    print_json([{"file": file, **msgspec.structs.asdict(header), "error": error} for file, header, error in entries])
+    failures = list(search.failures.values())
+    result = Result(
+        report=[{"file": file, **msgspec.structs.asdict(header), "error": error} for file, header, error in entries],
+        lines=list(_describe_headers(connection, search.headers)) if connection and search.headers else [],
+        remarks=[
+            *(Remark(f"{file} {_SMALL_CIPHERTEXT_NOTE}") for file in search.small_ciphertexts),
+            *describe_skipped(search.skipped, PLAIN_FILE_REASON),
+            *(Remark(error.problem, [error.next_step]) for error in (failures if search.headers else failures[:-1])),
+        ],
+    )
+    if not search.headers:
+        return add_failure(result, failures[-1])
+    problem = f"{len(failures)} of {len(entries)} files were not inspected"
+    return add_unfinished(result, [Unread(problem, REPEAT_ADVICE)] if failures else [])
 
 
-def _print_headers(connection: ConnectionOptions, headers: Mapping[str, messages.Header]) -> None:
+def _describe_headers(connection: ConnectionOptions, headers: Mapping[str, messages.Header]) -> Iterator[Fields]:
     names, newest = _fetch_names_and_versions(connection, {arn for header in headers.values() for arn in header.keys})
     for file, header in headers.items():
-        print_fields(
+        yield Fields(
             {
                 "file": [file],
                 "keys": [f"{names[arn]} ({arn})" if names.get(arn) else arn for arn in header.keys],

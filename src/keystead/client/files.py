@@ -1,5 +1,6 @@
 """``keystead encrypt`` and ``keystead decrypt``: choose the input and the output, and show the progress."""
 
+import io
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -11,13 +12,16 @@ import msgspec
 from keystead import errors
 from keystead.client import messages, windows
 from keystead.client.connection import connect
+from keystead.client.input_files import InputFile
 from keystead.client.key_names import expand_key_name
+from keystead.client.output_comparison import Comparison, Plaintext, is_plaintext
 from keystead.client.streams import (
     STANDARD_STREAM_ARGUMENT,
     STDIN_DESCRIPTOR,
     STDOUT_DESCRIPTOR,
     CountingSource,
     describe_source,
+    is_regular_file,
     is_standard_output,
     is_stream,
     open_output,
@@ -26,7 +30,8 @@ from keystead.client.streams import (
 )
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
-from keystead.host.terminal import ExitStatus, print_json, print_message, reopen_closed_standard_streams
+from keystead.host.terminal import reopen_closed_standard_streams
+from keystead.output.result import Remark, Result
 
 _CONTROL_CHARACTER_PATTERN: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\xc2[\x80-\x9f]")
 """Matches the control characters of UTF-8 text, except for tabs and line ends."""
@@ -41,11 +46,10 @@ class FileOptions(msgspec.Struct, frozen=True, kw_only=True):
     keys: Sequence[str]
     context: Mapping[str, str]
     force: bool
-    as_json: bool
     exclude: Sequence[str] = ()
 
 
-def encrypt_file(connection: ConnectionOptions, source: str, options: FileOptions) -> int:
+def encrypt_file(connection: ConnectionOptions, source: str, options: FileOptions) -> Result:
     """Encrypt a file or standard input."""
     if is_standard_output(options.output) and os.isatty(STDOUT_DESCRIPTOR):
         raise errors.UsageError("refusing to write encrypted data to a terminal", "name a file with --output")
@@ -63,7 +67,7 @@ def explain_invalid_context() -> Iterator[None]:
         raise errors.UsageError(f"cannot use this encryption context: {error}", "shorten --context") from None
 
 
-def decrypt_file(connection: ConnectionOptions, source: str, options: FileOptions) -> int:
+def decrypt_file(connection: ConnectionOptions, source: str, options: FileOptions) -> Result:
     """Decrypt a file or standard input."""
     if source == STANDARD_STREAM_ARGUMENT and os.isatty(STDIN_DESCRIPTOR):
         raise errors.UsageError("refusing to read encrypted data from a terminal", "name the file to decrypt")
@@ -83,28 +87,32 @@ def _encrypt_or_decrypt(
     options: FileOptions,
     transform: Callable[[messages.ByteReader, messages.DataKeyProvider], Iterator[bytes]],
     result: str,
-) -> int:
+) -> Result:
     names = expand_key_names(options.keys)
-    if options.as_json and is_standard_output(options.output):
-        raise errors.UsageError("with --json, the data cannot also go to standard output", "name a file with --output")
     reopen_closed_standard_streams()
-    with (
-        open_source(name) as source,
-        connect(connection) as client,
-        open_output(options.output, source, force=options.force) as target,
-    ):
+    output, is_encrypting = options.output, transform is messages.encrypt_stream
+    with open_source(name) as source, connect(connection) as client:
         keys = messages.DataKeyProvider(client, names, options.context)
-        is_terminal = target.isatty() and not windows.is_null_device(options.output)
-        write = _write_to_terminal if is_terminal else write_with_progress
-        write(transform(source, keys), source, target.write)
-        if transform is messages.encrypt_stream and not is_stream(options.output):
-            _protect_encrypted_output(options, source)
+        if changed := options.force or not is_regular_file(output):
+            with open_output(output, source, force=options.force) as target:
+                is_terminal = target.isatty() and not windows.is_null_device(output)
+                write = _write_to_terminal if is_terminal else write_with_progress
+                write(transform(source, keys), source, target.write)
+                if is_encrypting and not is_stream(output):
+                    _protect_encrypted_output(options, source)
+        elif is_encrypting:
+            next(messages.encrypt_stream(io.BytesIO(), keys))  # resolves the names of the keys
+            comparison = Comparison(client, keys.key_arns, options.context, force=False)
+            comparison.is_encryption_of(source, InputFile(output, output))
+        else:
+            is_plaintext(InputFile(output, output), Plaintext(source, keys), force=False)
     arns = keys.key_arns
-    if options.as_json:
-        print_json({"output": options.output, "key": keys.key_arn, "keys": arns, "input_bytes": source.bytes_read})
-    elif options.output != STANDARD_STREAM_ARGUMENT:
-        print_message(f"{result} with {', '.join(arns)}: {options.output}")
-    return ExitStatus.DONE
+    message = f"{result if changed else f'already {result}'} with {', '.join(arns)}: {output}"
+    return Result(
+        report={"output": output, "key": keys.key_arn, "keys": arns, "input_bytes": source.bytes_read},
+        changed=changed,
+        headlines=[] if output == STANDARD_STREAM_ARGUMENT else [Remark(message)],
+    )
 
 
 def require_unreserved_context(names: Iterable[str]) -> None:

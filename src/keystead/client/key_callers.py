@@ -12,7 +12,7 @@ from keystead import errors
 from keystead.client.caller_counts import SLOT_SECONDS, CallerCounter, split_period
 from keystead.client.connection import connect
 from keystead.client.key_names import describe_key, expand_key_name
-from keystead.client.key_reports import format_timestamp, warn_of_related_keys
+from keystead.client.key_reports import describe_related_keys, format_timestamp
 from keystead.client.kms_client import KmsClient
 from keystead.core.audit.event_counts import get_caller_kind, list_counted_operations, strip_caller_kind
 from keystead.core.operations.table import OPERATIONS
@@ -100,8 +100,9 @@ def list_callers(options: ConnectionOptions, query: CallersQuery) -> Result:
             raise errors.ForbiddenError(
                 f"cannot tell who used {key}: {error.message}", f"run on each host: {audit_command}"
             ) from None
-        warn_of_related_keys(client, report.key)
-    return describe_callers(key, report, audit_command)
+        related = describe_related_keys(client, report.key)
+    result = describe_callers(key, report, audit_command)
+    return msgspec.structs.replace(result, remarks=[*result.remarks, *related])
 
 
 def describe_callers(key: str, report: CallersReport, audit_command: str) -> Result:
@@ -115,7 +116,7 @@ def describe_callers(key: str, report: CallersReport, audit_command: str) -> Res
         verdict = f"uses of {report.key}"
     else:
         verdict = f"no caller was found for {key}" if report.gaps else f"nobody has used {key}"
-    remarks = [Remark(f"{verdict} {scope}"), *coverage.list_remarks()]
+    remarks = coverage.list_remarks()
     if report.other_uses:
         counts = ", ".join(f"{count} {name}" for name, count in report.other_uses.items())
         remarks.append(Remark(f"the key had other uses, which --operation leaves out: {counts}"))
@@ -128,6 +129,7 @@ def describe_callers(key: str, report: CallersReport, audit_command: str) -> Res
     rows = [(caller.label, str(caller.succeeded), str(caller.failed)) for caller in report.callers]
     return Result(
         report=msgspec.structs.replace(report, coverage=coverage),
+        headlines=[Remark(f"{verdict} {scope}")],
         lines=[Table(("caller", "succeeded", "failed"), rows)] if rows else [],
         remarks=remarks,
         status=coverage.status,
@@ -232,7 +234,9 @@ def _expand_operation(typed: str) -> list[str]:
     if found := [operation for operation in OPERATIONS if operation.lower() in variants]:
         return found
     raise errors.UsageError(
-        f"{typed!r} is not an operation", "name one of docs/reference/operations.md, such as Decrypt"
+        f"{typed!r} is not an operation",
+        "name one of docs/reference/operations.md, such as Decrypt",
+        details=(", ".join(sorted(OPERATIONS)),),
     )
 
 

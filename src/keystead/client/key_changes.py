@@ -2,6 +2,7 @@
 
 import io
 import json
+import os
 import sys
 import warnings
 from base64 import b64decode
@@ -18,14 +19,23 @@ import msgspec
 from keystead import errors
 from keystead.client.connection import connect
 from keystead.client.key_labels import confirm_needed_labels, require_valid_tags
-from keystead.client.key_names import ALIAS_PREFIX, build_new_alias, describe_names, fetch_names, resolve_key
+from keystead.client.key_names import (
+    ALIAS_PREFIX,
+    build_missing_key_error,
+    build_new_alias,
+    describe_names,
+    explain_missing_key,
+    fetch_names,
+    fetch_optional,
+    resolve_key,
+)
 from keystead.client.key_reports import (
     KeyReport,
     build_report,
+    describe_id_for_terraform,
     describe_loss_of_data,
-    warn_if_terraform_refuses_id,
+    describe_related_keys,
     warn_of_recent_use,
-    warn_of_related_keys,
 )
 from keystead.client.state_advice import suggest_explanation
 from keystead.client.streams import read_file
@@ -38,16 +48,17 @@ from keystead.host.clock import HostClock
 from keystead.host.output_file import create_output_file, require_unused_path
 from keystead.host.questions import require_yes
 from keystead.host.small_files import read_small_stream
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import print_message
 from keystead.host.volumes import is_in_memory
 from keystead.identifiers import AccountId
+from keystead.output.result import Remark, Result
 from keystead.primitives import owner_keys
 from keystead.primitives.digest import sha256
 
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
 
-_PERMISSIONS_BY_RESTRICTED_ACTION: Final[Mapping[str, tuple[str, ...]]] = {
+PERMISSIONS_BY_RESTRICTED_ACTION: Final[Mapping[str, tuple[str, ...]]] = {
     "shred": ("keystead:ShredKey",),
     "suspend": ("keystead:SuspendKey", "keystead:ReinstateKey"),
 }
@@ -83,11 +94,21 @@ def read_policy_file(path: Path) -> str:
         raise errors.ForbiddenError(f"cannot read {path} as text: {error}", "save the file as UTF-8") from None
 
 
-def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, yes: bool = False, as_json: bool) -> int:
-    """Check the options, connect, and create a key."""
-    key = complete_key_options(key)
+def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, yes: bool, if_missing: bool) -> Result:
+    """Create a key. With ``if_missing``, a key of that name will do if it is as wanted."""
+    key, alias = complete_key_options(key), build_new_alias(key.name)
     with connect(options) as client:
-        return create_named_key(client, key, yes=yes, as_json=as_json)
+        if (existing := find_key(client, alias)) is None:
+            try:
+                return create_named_key(client, key, yes=yes)
+            except errors.ForbiddenError:  # another job may have been faster
+                if not if_missing or (existing := find_key(client, alias)) is None:
+                    raise
+        if not if_missing:
+            raise build_name_taken_error(key.name, existing["KeyState"])
+        from keystead.client.existing_keys import accept_existing_key  # noqa: PLC0415 - slow to import
+
+        return accept_existing_key(client, existing, key)
 
 
 def complete_key_options(key: CreateKeyOptions) -> CreateKeyOptions:
@@ -103,13 +124,18 @@ def create_named_key(
     *,
     import_material: Callable[[str], None] | None = None,
     yes: bool,
-    as_json: bool,
-) -> int:
-    """Create a key with an alias, and print its ARN."""
+) -> Result:
+    """Create a key with an alias that was free a moment ago."""
     if key.policy:
         confirm_needed_labels(client, key.policy, build_new_alias(key.name), key.tags, yes=yes)
     report = add_named_key(client, key, print_message, import_material)
-    return _print_new_key(report, as_json=as_json)
+    return Result(
+        report=report,
+        changed=True,
+        headlines=[Remark(f"{'imported' if import_material else 'created'} the key {key.name}")],
+        lines=[report.arn],
+        remarks=list(describe_id_for_terraform(report)),
+    )
 
 
 def add_named_key(
@@ -124,8 +150,6 @@ def add_named_key(
     """
     alias = build_new_alias(key.name)
     tags = [{"TagKey": name, "TagValue": value} for name, value in key.tags.items()]
-    if existing := find_key(client, alias):
-        raise build_name_taken_error(key.name, existing["KeyState"])
     members = {"Description": key.description, "KeySpec": key.spec, "KeyUsage": key.usage, "Tags": tags or None}
     metadata = _create_in_one_request(client, key, members) if import_material is None else None
     return build_report(metadata or _create_and_then_name(client, key, members, tell, import_material), [alias], tags)
@@ -212,15 +236,6 @@ def _add_right_to_name(client: KmsClient, policy: str | None) -> str | None:
     )
 
 
-def _print_new_key(report: KeyReport, *, as_json: bool) -> int:
-    warn_if_terraform_refuses_id(report)
-    if as_json:
-        print_json(report)
-    else:
-        print_lines(report.arn)
-    return ExitStatus.DONE
-
-
 def find_key(client: KmsClient, key: str) -> dict[str, Any] | None:
     """Return the metadata of a key; None if it does not exist, or the caller cannot see it."""
     try:
@@ -261,56 +276,87 @@ def build_name_taken_error(name: str, state: str = "") -> errors.OperatorError:
     )
 
 
-def run_key_operation(options: ConnectionOptions, key: str, operation: str, result: str, *, as_json: bool) -> int:
-    """Call a KMS operation whose only parameter is the key ID, such as DisableKey, and report the result.
-
-    ``result`` is the word for the report, such as "disabled".
-    """
+def set_enabled(options: ConnectionOptions, key: str, *, is_enabled: bool) -> Result:
+    """Enable or disable a key."""
+    operation, state = ("EnableKey", "enabled") if is_enabled else ("DisableKey", "disabled")
     with connect(options) as client:
         key_id = resolve_key(client, key)
+        before = fetch_optional(client, "Keystead.DescribeSuspension", key_id)
+        # Sent in any case: the state that was read may be a second old, and a suspension hides it.
         client.request(operation, KeyId=key_id)
-        warn_of_related_keys(client, key_id)
-    return print_result(key_id, result, f"{key} is {result}", as_json=as_json)
+        related = describe_related_keys(client, key_id)
+    changed = (before.get("KeyState"), before.get("SuspensionStatus")) != (state.title(), "NONE")
+    result = build_result(key_id, state, f"{key} is {_already(changed=changed)}{state}", changed=changed)
+    return msgspec.structs.replace(result, remarks=related)
 
 
-def allow_action(options: ConnectionOptions, key: str, action: str, *, as_json: bool) -> int:
+def _already(*, changed: bool) -> str:
+    return "" if changed else "already "
+
+
+def build_allowing_statement(caller: str, action: str) -> dict[str, object]:
+    """Return the statement that ``keystead key allow`` adds to a key's policy."""
+    permissions = list(PERMISSIONS_BY_RESTRICTED_ACTION[action])
+    return {"Effect": "Allow", "Principal": {"AWS": caller}, "Action": permissions, "Resource": "*"}
+
+
+def allow_action(options: ConnectionOptions, key: str, action: str) -> Result:
     """Add a statement to a key's policy that lets the caller shred or suspend the key."""
     with connect(options) as client:
         key_id, caller = resolve_key(client, key), client.get_caller_identity().arn
         policy = json.loads(client.request("GetKeyPolicy", KeyId=key_id)["Policy"])
         statements = policy["Statement"] if isinstance(policy["Statement"], list) else [policy["Statement"]]
-        permissions = list(_PERMISSIONS_BY_RESTRICTED_ACTION[action])
-        statement = {"Effect": "Allow", "Principal": {"AWS": caller}, "Action": permissions, "Resource": "*"}
-        if statement not in statements:
+        statement = build_allowing_statement(caller, action)
+        if changed := statement not in statements:
             policy["Statement"] = [*statements, statement]
             client.request("PutKeyPolicy", KeyId=key_id, Policy=json.dumps(policy, ensure_ascii=False))
-    message = f"the policy of {key} allows {' and '.join(permissions)} for {caller}"
-    return print_result(key_id, "allowed", message, as_json=as_json)
+    permissions = " and ".join(PERMISSIONS_BY_RESTRICTED_ACTION[action])
+    message = f"the policy of {key} {_already(changed=changed)}allows {permissions} for {caller}"
+    return build_result(key_id, "allowed", message, changed=changed)
 
 
-def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool, as_json: bool) -> int:
+def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool) -> Result:
     """Destroy a key permanently, after asking the user to confirm."""
-    with connect(options) as client:
-        key_id = resolve_key(client, key)
+    step = f"to make that final and get the receipt, run on the host: {format_command('shred', 'finish')}"
+    with connect(options) as client, explain_missing_key(client, key):
+        key_id, is_live = resolve_key(client, key), True
         try:
             _require_permission(client, key, key_id, "shred")
         except errors.ServiceError as error:
             # CheckPermissions does not find a deleted key, but ShredKey does, and makes its deletion final.
             if error.code != "NotFoundException":
                 raise
+            is_live, shredding = False, _describe_ended_key(client, key_id)
+            if shredding.get("IsFinal"):
+                advice = [] if shredding["ShreddingStatus"] == "SHRED_COMPLETE" else [step]
+                return build_result(key_id, "shredded", f"{key} is already shredded", *advice, changed=False)
             print_message(f"{key} is not a live key; if it was deleted, its last policy must allow keystead:ShredKey")
-        if not confirmed:  # afterwards, nobody could act on the warning
-            with suppress(errors.ServiceError):  # a deleted key, for example, has no last use, but can be shredded
+        if is_live and not confirmed:  # afterwards, nobody could act on the warning
+            with suppress(errors.ServiceError):
                 warn_of_recent_use(client, key, key_id)
         warning = f"Nobody can undo this, and {describe_loss_of_data(client, key_id)}."
         _confirm_destruction(client, "shred", key, key_id, warning, confirmed=confirmed)
-        client.request("Keystead.ShredKey", KeyId=key_id)
-    finish = format_command("shred", "finish")
-    step = f"it is now known only as {key_id}; to make that final and get the receipt, run on the host: {finish}"
-    return print_result(key_id, "shredded", f"{key} is shredded", step, as_json=as_json)
+        try:
+            client.request("Keystead.ShredKey", KeyId=key_id)
+        except errors.ServiceError as error:
+            if is_live or error.code != "AccessDeniedException":
+                raise
+            # The job erase rests on the key's names, so it ends with them.
+            raise build_missing_key_error(f"nothing was changed: {error}", errors.ForbiddenError) from None
+    return build_result(key_id, "shredded", f"{key} is shredded", f"it is now known only as {key_id}; {step}")
 
 
-def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool) -> int:
+def _describe_ended_key(client: KmsClient, key_id: str) -> dict[str, Any]:
+    """Return nothing if the caller may not see the key; raises ServiceError if it has never existed."""
+    try:
+        return client.request("Keystead.DescribeShredding", KeyId=key_id)
+    except errors.ServiceError as error:
+        if error.code != "AccessDeniedException":
+            raise
+        return {}
+
+
+def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool) -> Result:
     """Ask for confirmation, then suspend a key so that only the matching RSA private key can reinstate it."""
     try:
         public_key = owner_keys.convert_public_key_to_der(normalize_key(read_file(file)))
@@ -319,8 +365,11 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
         raise errors.ForbiddenError(f"cannot use {file}: {error}", advice) from None
     with connect(options) as client:
         key_id = resolve_key(client, key)
-        warning = f"If you lose the private key for {file}, all data that is encrypted under the key is lost."
-        _confirm_destruction(client, "suspend", key, key_id, warning, confirmed=confirmed)
+        suspension = fetch_optional(client, "Keystead.DescribeSuspension", key_id)
+        if changed := suspension.get("PublicKeyDigest") != sha256(public_key).hex():
+            _require_not_suspended(key, suspension, file)
+            warning = f"If you lose the private key for {file}, all data that is encrypted under the key is lost."
+            _confirm_destruction(client, "suspend", key, key_id, warning, confirmed=confirmed)
         # The permission is not checked in advance, because a policy can make it depend on the public key.
         try:
             client.request("Keystead.SuspendKey", KeyId=key_id, PublicKey=public_key)
@@ -329,15 +378,23 @@ def suspend_with_public_key(options: ConnectionOptions, key: str, file: Path, *,
                 raise
             raise _build_permission_error(key, "suspend", error.message) from None
     detail = f"to use it again: {format_command('key', 'reinstate', key, '--private-key', 'FILE')}"
-    return print_result(key_id, "suspended", f"{key} is suspended", detail, _OLDER_COPIES_NOTE, as_json=as_json)
+    message = f"{key} is {_already(changed=changed)}suspended"
+    return build_result(key_id, "suspended", message, detail, _OLDER_COPIES_NOTE, changed=changed)
 
 
-def suspend_key_by_exporting_it(
-    options: ConnectionOptions, key: str, file: Path, *, confirmed: bool, as_json: bool
-) -> int:
+def _require_not_suspended(key: str, suspension: Mapping[str, Any], file: Path) -> None:
+    if "PublicKeyDigest" in suspension or suspension.get("IsConfirmed"):
+        option = "--private-key" if "PublicKeyDigest" in suspension else "--sealed-key"
+        raise errors.ForbiddenError(
+            f"nothing was changed: {key} is already suspended, but not with {file}",
+            f"keep the file of that suspension, which alone can end it: "
+            f"{format_command('key', 'reinstate', key, option, 'FILE')}",
+        )
+
+
+def suspend_key_by_exporting_it(options: ConnectionOptions, key: str, file: Path, *, confirmed: bool) -> Result:
     """Suspend a key by moving the only copy of its encrypted key material to a file, after asking the user."""
     advice = "choose another file, because this one may be the only copy of a key"
-    require_unused_path(file, advice)
     if sys.platform == "linux" and is_in_memory(file.parent):
         raise errors.ForbiddenError(
             f"{file} would be in memory, so a restart of this computer would erase the only copy of the key",
@@ -345,19 +402,28 @@ def suspend_key_by_exporting_it(
         )
     with connect(options) as client:
         key_id = resolve_key(client, key)
+        suspension = fetch_optional(client, "Keystead.DescribeSuspension", key_id)
+        digest = suspension.get("SealedKeyDigest")
+        # By an earlier run, which may have been interrupted before its last step.
+        is_written = digest and os.path.isfile(file) and sha256(read_file(file)).hex() == digest  # noqa: PTH113
+        if not is_written:
+            require_unused_path(file, advice)
+            _require_not_suspended(key, suspension, file)
         _require_permission(client, key, key_id, "suspend")
-        warning = f"If you lose {file}, all data that is encrypted under the key is lost."
-        _confirm_destruction(client, "suspend", key, key_id, warning, confirmed=confirmed)
-        with create_output_file(file, overwrite=False, advice=advice) as output:
-            output.write(b64decode(client.request("Keystead.HandOverKey", KeyId=key_id)["SealedKey"]))
+        if changed := not suspension.get("IsConfirmed"):
+            warning = f"If you lose {file}, all data that is encrypted under the key is lost."
+            _confirm_destruction(client, "suspend", key, key_id, warning, confirmed=confirmed)
+        if not is_written:
+            with create_output_file(file, overwrite=False, advice=advice) as output:
+                output.write(b64decode(client.request("Keystead.HandOverKey", KeyId=key_id)["SealedKey"]))
         # The service deletes its copy at this point, so the digest is taken from the file, which is durable by now.
         client.request("Keystead.ConfirmHandover", KeyId=key_id, SealedKeyDigest=sha256(read_file(file)).hex())
     detail = f"to use it again: {format_command('key', 'reinstate', key, '--sealed-key', file)}"
-    message = f"{key} is suspended, and only {file} can reinstate it"
-    return print_result(key_id, "suspended", message, detail, _OLDER_COPIES_NOTE, as_json=as_json)
+    message = f"{key} is {_already(changed=changed)}suspended, and only {file} can reinstate it"
+    return build_result(key_id, "suspended", message, detail, _OLDER_COPIES_NOTE, changed=changed)
 
 
-def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_private_key: bool, as_json: bool) -> int:
+def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_private_key: bool) -> Result:
     """Make a suspended key usable again.
 
     ``file`` is either the owner's private key, which never leaves this computer, or the file to which the key was
@@ -366,6 +432,10 @@ def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_privat
     content = read_file(file)
     with connect(options) as client:
         key_id = resolve_key(client, key)
+        suspension = fetch_optional(client, "Keystead.DescribeSuspension", key_id)
+        if suspension.get("SuspensionStatus") == "NONE":
+            message = f"{key} is not suspended, and its state is {suspension['KeyState']}"
+            return build_result(key_id, "reinstated", message, changed=False)
         _require_permission(client, key, key_id, "suspend", "keystead:ReinstateKey")
         secret = (
             {"LockKey": _decrypt_reinstatement_secret(client, key_id, file, normalize_key(content))}
@@ -374,7 +444,7 @@ def reinstate_key(options: ConnectionOptions, key: str, file: Path, *, is_privat
         )
         state = client.request("Keystead.ReinstateKey", KeyId=key_id, **secret)["KeyState"]
     advice = f"keep {file} as long as there are backups from the suspension: a restore would suspend the key again"
-    return print_result(key_id, "reinstated", f"{key} is reinstated, and its state is {state}", advice, as_json=as_json)
+    return build_result(key_id, "reinstated", f"{key} is reinstated, and its state is {state}", advice)
 
 
 def _decrypt_reinstatement_secret(client: KmsClient, key_id: str, file: Path, private_key: bytes) -> bytes:
@@ -446,14 +516,14 @@ def _require_permission(client: KmsClient, key: str, key_id: str, action: str, p
 
     This is checked first, so that the user is not asked to confirm an action that would then be denied.
     """
-    permissions = [permission or _PERMISSIONS_BY_RESTRICTED_ACTION[action][0]]
+    permissions = [permission or PERMISSIONS_BY_RESTRICTED_ACTION[action][0]]
     (decision,) = client.request("Keystead.CheckPermissions", KeyId=key_id, Actions=permissions)["Permissions"]
     if not decision["IsAllowed"]:
         raise _build_permission_error(key, action, decision.get("Reason"))
 
 
 def _build_permission_error(key: str, action: str, reason: str | None) -> errors.OperatorError:
-    permissions = " and ".join(_PERMISSIONS_BY_RESTRICTED_ACTION[action])
+    permissions = " and ".join(PERMISSIONS_BY_RESTRICTED_ACTION[action])
     command = format_command("key", "allow", key, action)
     erasing = (
         "if you have the job erase, it covers only keys whose names all have its prefix; "
@@ -473,9 +543,18 @@ def _confirm_destruction(
 ) -> None:
     """Ask with the key's ID and the endpoint, because the same name can exist in several installations."""
     if not confirmed:
-        names = describe_names(fetch_names(client, key_id, _PERMISSIONS_BY_RESTRICTED_ACTION[action][0]))
-        subject = key if key == key_id else f"{key} ({key_id})"
-        require_yes(f"{action.title()} {subject} at {client.endpoint}? {names} {warning}", yes=False)
+        question = f"{action.title()} {key if key == key_id else f'{key} ({key_id})'} at {client.endpoint}?"
+        confirm_names(client, key_id, PERMISSIONS_BY_RESTRICTED_ACTION[action][0], question, warning)
+
+
+def confirm_names(client: KmsClient, key_id: str, permission: str, start: str, end: str) -> None:
+    """Ask a question with all names of a key in it, and ask again if the key has got another one meanwhile."""
+    names = fetch_names(client, key_id, permission)
+    while True:
+        require_yes(f"{start} {describe_names(names)} {end}", yes=False)
+        listed, names = names, fetch_names(client, key_id, permission)
+        if set(names or ()) <= set(listed or ()):
+            return
 
 
 def _infer_usage(spec: str | None) -> str | None:
@@ -489,9 +568,7 @@ def _infer_usage(spec: str | None) -> str | None:
     return next(iter(usages), None)
 
 
-def print_result(key_id: str, result: str, *message: str, as_json: bool) -> int:
-    """Report a change of a key, and return the exit status."""
-    if as_json:
-        print_json({"id": key_id.rpartition("/")[2], "result": result})
-    print_message(*message)
-    return ExitStatus.DONE
+def build_result(key_id: str, result: str, text: str, *details: str, changed: bool = True) -> Result:
+    """Return the result of a command that changes one key."""
+    report = {"id": key_id.rpartition("/")[2], "result": result}
+    return Result(report=report, changed=changed, headlines=[Remark(text, details)])

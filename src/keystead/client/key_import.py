@@ -21,7 +21,8 @@ from keystead.core.text import decode_text
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.questions import require_yes
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import print_message
+from keystead.output.result import Remark, Result
 from keystead.primitives import owner_keys
 
 if TYPE_CHECKING:
@@ -42,63 +43,97 @@ _DECODERS: Final[Mapping[str, Callable[[str], bytes]]] = {
 
 
 def import_key(
-    options: ConnectionOptions,
-    key: key_changes.CreateKeyOptions,
-    file: Path,
-    encoding: str | None,
-    *,
-    yes: bool,
-    as_json: bool,
-) -> int:
-    """Import material into a new key, or into an existing one that lacks its material, and print the ARN."""
+    options: ConnectionOptions, key: key_changes.CreateKeyOptions, file: Path, encoding: str | None, *, yes: bool
+) -> Result:
+    """Import material into a new key, or into an existing one that lacks its material."""
     content = read_file(file)
     with connect(options) as client:
         existing = key_changes.find_key(client, expand_key_name(key.name))
-        if existing is not None:
-            _require_waiting_for_material(existing, key)
-            key = replace(key, spec=existing["KeySpec"])
-        spec, material = _parse_file(file, content, key.spec, encoding)
-        if existing is None:  # an existing key may need the very material that it had
-            _require_random_material(file, material, yes=yes)
-            send = partial(_send_material, client, material)
+        if existing is None:
+            spec, material = _parse_file(file, content, key.spec, encoding)
             key = key_changes.complete_key_options(replace(key, spec=spec))
-            return key_changes.create_named_key(client, key, import_material=send, yes=yes, as_json=as_json)
-        _send_material(client, material, existing["Arn"])
+            _require_random_material(file, material, yes=yes)  # an existing key may need the very material that it had
+            send = partial(_send_material, client, material)
+            return key_changes.create_named_key(client, key, import_material=send, yes=yes)
+        if (existing["Origin"], existing["KeyState"]) == ("EXTERNAL", "Enabled"):
+            spec, material = _parse_file(file, content, key.spec or existing["KeySpec"], encoding)
+            return _accept_imported_key(client, existing, replace(key, spec=spec), material)
+        _require_waiting_for_material(existing, key)
+        _send_material(client, _parse_file(file, content, existing["KeySpec"], encoding)[1], existing["Arn"])
         metadata = client.request("DescribeKey", KeyId=existing["Arn"])["KeyMetadata"]
-    print_message(f"imported without an expiry into the existing key {key.name}, whose state is {metadata['KeyState']}")
-    if as_json:
-        print_json(build_report(metadata, None, None))
-    else:
-        print_lines(metadata["Arn"])
-    return ExitStatus.DONE
+    message = f"imported without an expiry into the existing key {key.name}, whose state is {metadata['KeyState']}"
+    report = build_report(metadata, None, None)
+    return Result(report=report, changed=True, headlines=[Remark(message)], lines=[report.arn])
 
 
-def rotate_to_material(
-    options: ConnectionOptions, key: str, file: Path, encoding: str | None, *, yes: bool, as_json: bool
-) -> int:
+def _accept_imported_key(
+    client: KmsClient, metadata: Mapping[str, Any], key: key_changes.CreateKeyOptions, material: bytes
+) -> Result:
+    """Return the result for an enabled key that has this material; raises ForbiddenError for any other."""
+    from keystead.client.existing_keys import accept_existing_key  # noqa: PLC0415 - slow to import
+
+    result = accept_existing_key(client, metadata, key, has_same_material=True)
+    if key.spec == specs.SYMMETRIC_DEFAULT:
+        if _find_material_state(client, metadata, material) in {"CURRENT", "NON_CURRENT"}:
+            return result
+        raise errors.ForbiddenError(
+            f"a key named {key.name} already exists", "choose another name, or add --rotate to give it this material"
+        )
+    # Other material has no ID. But such a key accepts only the material that it has, which changes only an expiry.
+    if "ValidTo" not in metadata:
+        try:
+            _send_material(client, material, metadata["Arn"])
+        except errors.ServiceError as error:
+            if error.code not in {"IncorrectKeyMaterialException", "AccessDeniedException"}:
+                raise
+        else:
+            return result
+    raise key_changes.build_name_taken_error(key.name)
+
+
+def _find_material_state(client: KmsClient, metadata: Mapping[str, Any], material: bytes) -> str:
+    """Return the ``KeyMaterialState`` of material in a symmetric key; empty unless the key is seen to have it."""
+    from keystead.core.tokens.key_token import compute_material_id  # noqa: PLC0415 - only a repetition needs it
+
+    wanted = compute_material_id(metadata["KeyId"], material, b"").hex()
+    if metadata.get("CurrentKeyMaterialId") == wanted and metadata["KeyState"] != "PendingImport":
+        return "CURRENT"
+    with suppress(errors.ServiceError):
+        selection = {"KeyId": metadata["Arn"], "IncludeKeyMaterial": "ALL_KEY_MATERIAL"}
+        for entry in client.iter_all("ListKeyRotations", "Rotations", **selection):
+            if (entry.get("KeyMaterialId"), entry.get("ImportState")) == (wanted, "IMPORTED"):
+                return str(entry["KeyMaterialState"])
+    return ""
+
+
+def rotate_to_material(options: ConnectionOptions, key: str, file: Path, encoding: str | None, *, yes: bool) -> Result:
     """Import the next material of an imported key, and rotate the key to it."""
     _, material = _parse_file(file, read_file(file), specs.SYMMETRIC_DEFAULT, encoding)
-    _require_random_material(file, material, yes=yes)
-    finish = f"to rotate to the pending material, run {format_command('key', 'rotate', key)}"
     with connect(options) as client:
         metadata = client.request("DescribeKey", KeyId=expand_key_name(key))["KeyMetadata"]
         arn, regions = metadata["Arn"], metadata.get("MultiRegionConfiguration", {})
         is_replica = regions.get("MultiRegionKeyType") == "REPLICA"
-        try:
-            _send_material(client, material, arn, None if is_replica else "NEW_KEY_MATERIAL")
-        except errors.ServiceError as error:
-            if error.code != "IncorrectKeyMaterialException" or is_replica:
-                raise
-            raise errors.ForbiddenError(f"{file} is not new: {error}", f"use other material; {finish}") from None
+        state = _find_material_state(client, metadata, material)
+        if state == "CURRENT":
+            return key_changes.build_result(arn, "rotated", f"{key} already uses the material in {file}", changed=False)
+        if is_new := not state.startswith("PENDING"):
+            _require_random_material(file, material, yes=yes)
+            try:
+                _send_material(client, material, arn, None if is_replica else "NEW_KEY_MATERIAL")
+            except errors.ServiceError as error:
+                if error.code != "IncorrectKeyMaterialException" or is_replica:
+                    raise
+                finish = f"to rotate to pending material, run {format_command('key', 'rotate', key)}"
+                raise errors.ForbiddenError(f"{file} is not new: {error}", f"use other material; {finish}") from None
         if regions.get("ReplicaKeys"):
             message = "the material is pending: repeat this for each replica, and then rotate the primary key"
-            return key_changes.print_result(arn, "imported", message, as_json=as_json)
+            return key_changes.build_result(arn, "imported", message, changed=is_new)
         try:
             client.request("RotateKeyOnDemand", KeyId=arn)
         except errors.KeysteadError:
-            print_message("the material is imported, but the rotation failed", finish)
+            print_message("the material is imported, but the rotation failed", "to finish it, repeat the command")
             raise
-    return key_changes.print_result(arn, "rotated", f"{key} is rotated to the material in {file}", as_json=as_json)
+    return key_changes.build_result(arn, "rotated", f"{key} is rotated to the material in {file}")
 
 
 def _require_random_material(file: Path, material: bytes, *, yes: bool) -> None:
@@ -134,14 +169,6 @@ def _parse_file(file: Path, content: bytes, spec: str | None, encoding: str | No
 
 
 def _require_waiting_for_material(metadata: Mapping[str, Any], key: key_changes.CreateKeyOptions) -> None:
-    if (metadata["Origin"], metadata["KeySpec"], metadata["KeyState"]) == (
-        "EXTERNAL",
-        specs.SYMMETRIC_DEFAULT,
-        "Enabled",
-    ):
-        raise errors.ForbiddenError(
-            f"a key named {key.name} already exists", "choose another name, or add --rotate to give it this material"
-        )
     if metadata["KeyState"] != "PendingImport":
         raise key_changes.build_name_taken_error(key.name, metadata["KeyState"])
     is_same_kind = key.spec in {None, metadata["KeySpec"]} and key.usage in {None, metadata["KeyUsage"]}

@@ -18,8 +18,8 @@ from keystead.core.operations.access.tags import ALLOWED_PUNCTUATION, is_valid_t
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.questions import require_yes
-from keystead.host.terminal import ExitStatus, print_json, print_message
-from keystead.output.result import Remark
+from keystead.host.terminal import print_message
+from keystead.output.result import Remark, Result
 
 _LOCKOUT_ADVICE: Final = (
     "nobody can override a key policy, so first let an administrator call kms:PutKeyPolicy without a condition"
@@ -48,7 +48,7 @@ def require_valid_tags(tags: Mapping[str, str]) -> None:
 def plan_tags(added: Mapping[str, str], removed: Sequence[str], key: KeyFacts) -> Iterator[LabelStep]:
     """Yield the requests that change a key's tags; raises NotFoundError for a tag that it lacks."""
     require_valid_tags(added)
-    if added:
+    if added and not added.items() <= (key.tags or {}).items():
         key = replace(key, tags=None if key.tags is None else {**key.tags, **added})
         tags = [{"TagKey": name, "TagValue": value} for name, value in added.items()]
         yield LabelStep(f"set the tag {', '.join(added)}", "TagResource", {"KeyId": key.arn, "Tags": tags}, key)
@@ -81,13 +81,15 @@ def plan_names(added: Sequence[str], removed: Sequence[str], key: KeyFacts) -> I
 
 def _build_missing_error(key: KeyFacts, label: str) -> errors.OperatorError:
     show = format_command("key", "show", key.arn)
-    return errors.NotFoundError(f"nothing was changed, because the key has no {label}", f"see {show}")
+    return errors.NotFoundError(
+        f"nothing was changed, because the key has no {label}", f"it may already be removed; see {show}"
+    )
 
 
 def change_labels(
     options: ConnectionOptions, name: str, plan: Callable[[KeyFacts], Iterator[LabelStep]], *, confirmed: bool
-) -> KeyFacts:
-    """Make the planned changes, and return the key after them. Ask first if they may lock everybody out."""
+) -> Result:
+    """Make the planned changes. Ask first if they may lock everybody out."""
     with connect(options) as client:
         key = fetch_labeled_key(client, name)
         steps = list(plan(key))
@@ -95,10 +97,19 @@ def change_labels(
             print_message(*risk)
             require_yes("Change the key anyway?", yes=confirmed)
         _send_steps(client, steps)
-    changed = steps[-1].key if steps else key
-    if changes := list(describe_changes(key, changed)):
-        print_message("; ".join(changes))
-    return changed
+    after = steps[-1].key if steps else key
+    changes = list(describe_changes(key, after)) or [f"done: {step.description}" for step in steps]
+    names = after.aliases and sorted(alias.removeprefix(ALIAS_PREFIX) for alias in after.aliases)
+    tags = None if after.tags is None else [f"{tag}={value}" for tag, value in sorted(after.tags.items())]
+    return Result(
+        report={"id": key.arn.rpartition("/")[2], "names": names, "tags": after.tags},
+        changed=bool(steps),
+        headlines=[
+            Remark("; ".join(changes) or f"{name} already has these names and tags"),
+            Remark(f"{key.arn} now has", [f"names: {_format_list(names)}", f"tags: {_format_list(tags)}"]),
+        ],
+        remarks=list(describe_needed_labels(find_needed_labels(after))),
+    )
 
 
 def describe_changes(before: KeyFacts, after: KeyFacts) -> Iterator[str]:
@@ -142,17 +153,6 @@ def fetch_labeled_key(client: KmsClient, name: str) -> KeyFacts:
     return fetch_key_parts(client, client.request("DescribeKey", KeyId=expand_key_name(name)), reads_grants=False)
 
 
-def print_labels(key: KeyFacts, *, as_json: bool) -> int:
-    """Print the names and tags that a key has now."""
-    names = key.aliases and sorted(alias.removeprefix(ALIAS_PREFIX) for alias in key.aliases)
-    if as_json:
-        print_json({"id": key.arn.rpartition("/")[2], "names": names, "tags": key.tags})
-    tags = None if key.tags is None else [f"{name}={value}" for name, value in sorted(key.tags.items())]
-    print_message(f"{key.arn} now has", f"names: {_format_list(names)}", f"tags: {_format_list(tags)}")
-    warn_of_needed_labels(key)
-    return ExitStatus.DONE
-
-
 def _format_list(items: Sequence[str] | None) -> str:
     return "(you may not read this)" if items is None else ", ".join(items) or "(none)"
 
@@ -171,12 +171,6 @@ def confirm_needed_labels(client: KmsClient, policy: str, alias: str, tags: Mapp
 
 def _name_labels(labels: Labels) -> str:
     return ", ".join([*labels.aliases, *(f"the tag {name}" for name in labels.tags)])
-
-
-def warn_of_needed_labels(key: KeyFacts) -> None:
-    """Warn if the right to change a key's policy depends on its names or tags."""
-    for remark in describe_needed_labels(find_needed_labels(key)):
-        print_message(remark.text, *remark.details)
 
 
 def describe_needed_labels(needed: Labels) -> Iterator[Remark]:

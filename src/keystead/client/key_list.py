@@ -14,11 +14,11 @@ from keystead.core.printable import escape_values
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
-from keystead.host.terminal import print_csv, print_json, print_message
-from keystead.output import formatting, printing
+from keystead.host.terminal import print_csv
+from keystead.output import formatting
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.progress import show_progress_on_terminal
-from keystead.output.result import Table
+from keystead.output.result import Remark, Result, Table
 
 _ROLLED_BACK_STATE: Final = "RolledBack"
 _SEARCH_PAGE_SIZE: Final = 100
@@ -84,8 +84,8 @@ def list_keys(
     output: Literal["table", "csv", "json"],
     *,
     with_byte_order_mark: bool = False,
-) -> int:
-    """Print the matching keys of the caller's account; raises OperatorError."""
+) -> Result:
+    """Return the matching keys of the caller's account, or print them as CSV; raises OperatorError."""
     now = HostClock().now()
     found = _search_keys(options, wanted.words, with_rotation=output != "table" or wanted.overdue_days is not None)
     unjudged: list[Unread] = []
@@ -97,15 +97,16 @@ def list_keys(
         keys.keep(lambda key: is_overdue(key, days, now))
     elif output != "table":
         unjudged += [_describe_unjudged_key(key) for key in keys if None in {key.last_rotation, key.next_rotation}]
-    if output == "json":
-        print_json(list(keys))
-    elif output == "csv":
+    if output == "csv":
         rows = chain([ListedKey.__struct_fields__], map(_list_cells, keys))
         print_csv(map(formatting.format_csv_line, rows), with_byte_order_mark=with_byte_order_mark)
-    elif keys:
-        _print_table(keys, wanted)
-    _explain_list(keys, wanted, is_table=output == "table")
-    return Coverage("these keys", unread=unjudged).report()
+    coverage = Coverage("these keys", unread=unjudged)
+    return Result(
+        report=list(keys) if output == "json" else None,
+        lines=[_build_table(keys, wanted)] if keys and output == "table" else [],
+        remarks=[*_explain_list(keys, wanted, is_table=output == "table"), *coverage.list_remarks()],
+        status=coverage.status,
+    )
 
 
 def select_unused(found: Iterable[dict[str, Any]], since_ms: int, unjudged: list[Unread]) -> Iterator[dict[str, Any]]:
@@ -199,7 +200,7 @@ def _list_cells(key: ListedKey) -> list[str | int]:
     return [_UNKNOWN_CELL if cell is None else cell for cell in cells.values()]
 
 
-def _print_table(keys: _Inventory, wanted: KeyFilter) -> None:
+def _build_table(keys: _Inventory, wanted: KeyFilter) -> Table:
     dates = {"last_used": "not recorded"} if wanted.unused_days is not None else {"created": ""}
     if wanted.overdue_days is not None:
         dates |= {"last_rotation": "never", "next_rotation": "off"}
@@ -208,35 +209,41 @@ def _print_table(keys: _Inventory, wanted: KeyFilter) -> None:
         client_label = [f"(KMIP client {key.kmip_client})"] if key.kmip_client else []
         days = [_format_day(getattr(key, field)) or if_absent for field, if_absent in dates.items()]
         rows.append([[*(key.names or ()), *client_label], key.state, key.spec, *days, key.id])
-    printing.print_table(Table(["name", "state", "spec", *(field.replace("_", " ") for field in dates), "ID"], rows))
+    return Table(["name", "state", "spec", *(field.replace("_", " ") for field in dates), "ID"], rows)
 
 
 def _format_day(date: str | None) -> str:
     return _UNKNOWN_CELL if date is None else date.partition("T")[0]
 
 
-def _explain_list(keys: _Inventory, wanted: KeyFilter, *, is_table: bool) -> None:
+def _explain_list(keys: _Inventory, wanted: KeyFilter, *, is_table: bool) -> Iterator[Remark]:
     if wanted.overdue_days is not None:
-        print_message(f"overdue keys found: {len(keys)}")
+        yield Remark(f"overdue keys found: {len(keys)}")
     elif is_table and not keys and wanted.unused_days is None:
         no_keys = f"there are no keys yet; create one with {format_command('key', 'create', 'NAME')}"
-        print_message("no key matches" if wanted.words else no_keys)
+        yield Remark("no key matches" if wanted.words else no_keys)
     if wanted.unused_days is not None:
         period = "1 day" if wanted.unused_days == 1 else f"{wanted.unused_days} days"
-        print_message(
+        yield Remark(
             f"unused keys: {len(keys)} (older than {period}, and without a recorded use in that time)",
-            "the record lacks the uses while the database accepted no writes",
-            f"to check a key against the audit events: {format_command('key', 'who', 'KEY')}",
-            "stored data may still need an unused key, as may a running program that has cached its data key",
-            f"to retire a key, with time to undo it: {format_command('key', 'delete', 'KEY')}",
+            [
+                "the record lacks the uses while the database accepted no writes",
+                f"to check a key against the audit events: {format_command('key', 'who', 'KEY')}",
+                "stored data may still need an unused key, as may a running program that has cached its data key",
+                f"to retire a key, with time to undo it: {format_command('key', 'delete', 'KEY')}",
+            ],
         )
     if any(key.state == HELD_STATE for key in keys):
-        print_message(
+        yield Remark(
             f"{HELD_STATE}: the key is past its end date and refused, but not destroyed yet",
-            f"next: {format_command('key', 'show', 'KEY')}",
+            [
+                f"next: {format_command('key', 'show', 'KEY')}",
+            ],
         )
     if any(key.state == _ROLLED_BACK_STATE for key in keys):
-        print_message(
+        yield Remark(
             f"{_ROLLED_BACK_STATE}: the key cannot be used, because the database has lost changes to it",
-            f"next: run {format_command('status')} on the host",
+            [
+                f"next: run {format_command('status')} on the host",
+            ],
         )

@@ -1,11 +1,11 @@
 """Converts the names that people give to keys into the identifiers of the KMS API. A name is an alias."""
 
 import re
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from keystead.errors import ServiceError, UsageError
+from keystead.errors import NotFoundError, OperatorError, ServiceError, UsageError
 from keystead.host.advice import format_command
 
 if TYPE_CHECKING:
@@ -22,10 +22,15 @@ def expand_key_name(key: str) -> str:
     return key if _KEY_ID_PATTERN.fullmatch(key) or key.startswith((ALIAS_PREFIX, "arn:")) else f"{ALIAS_PREFIX}{key}"
 
 
+def is_valid_key_name(name: str) -> bool:
+    """Return whether a user can give a key this name."""
+    return bool(_VALID_KEY_NAME_PATTERN.fullmatch(name)) and not _KEY_ID_PATTERN.fullmatch(name)
+
+
 def build_new_alias(name: str) -> str:
     """Return the alias for a new key; raises UsageError."""
     bare = name.removeprefix(ALIAS_PREFIX)
-    if not _VALID_KEY_NAME_PATTERN.fullmatch(bare) or _KEY_ID_PATTERN.fullmatch(bare):
+    if not is_valid_key_name(bare):
         raise UsageError(
             f"{name!r} cannot be the name of a key",
             "use up to 250 letters, digits, '/', '_' or '-'; the name must not look like a key ID or start with 'aws/'",
@@ -75,12 +80,33 @@ def describe_names(names: Sequence[str] | None) -> str:
     return f"Its only name is {names[0]}." if names else "It has no name."
 
 
-def is_key_held(client: KmsClient, key: str) -> bool:
-    """Return whether the service tells the caller that a key is held."""
+def fetch_optional(client: KmsClient, operation: str, key: str) -> dict[str, Any]:
+    """Return the response of an operation that reads a key; empty if the service refuses it."""
     try:
-        return bool(describe_key(client, key)["KeyState"] == HELD_STATE)
+        return client.request(operation, KeyId=expand_key_name(key))
     except ServiceError:
-        return False
+        return {}
+
+
+@contextmanager
+def explain_missing_key(client: KmsClient, key: str) -> Iterator[None]:
+    """Say that a key may be destroyed already. It is then unknown by name, like one that is misspelled."""
+    try:
+        yield
+    except ServiceError as error:
+        if error.code != "NotFoundException":
+            raise
+        raise build_missing_key_error(f"there is no key {key} in {client.region}") from None
+
+
+def build_missing_key_error(problem: str, kind: type[OperatorError] = NotFoundError) -> OperatorError:
+    """Return the error for a key to destroy, if nothing shows that it is destroyed."""
+    shredded = format_command("audit", "show", "--operation", "Keystead.ShredKey")
+    return kind(
+        f"{problem}; it may already be shredded or deleted, which removes its names",
+        f"to find out, look for its ID on the host: {shredded}",
+        details=(f"otherwise, check the name and --region: {format_command('key', 'list')} shows the keys",),
+    )
 
 
 def explain_hold(key: str) -> tuple[str, str]:

@@ -1,6 +1,6 @@
 """``keystead key show``, and the summary of a key that all ``keystead key`` commands print."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,9 +12,10 @@ from keystead.errors import OperatorError, ServiceError
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.terminal import print_message
 from keystead.identifiers import is_accepted_by_terraform
-from keystead.output import formatting, printing
+from keystead.output import formatting
+from keystead.output.result import Fields, Remark, Result
 
 if TYPE_CHECKING:
     from keystead.client.kms_client import KmsClient
@@ -58,23 +59,22 @@ class KeyDetails(KeyReport, frozen=True):
     """The earliest date of the key's destruction, if that is later than the date from which it is refused."""
 
 
-def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
-    """Print everything about a key that the caller may read."""
+def show_key(options: ConnectionOptions, key: str) -> Result:
+    """Return everything about a key that the caller may read."""
+    remarks: list[Remark] = []
     with connect(options) as client:
-        details = _fetch_details(client, key)
-        warn_of_fragile_policy(client, details.arn)
-    warn_if_terraform_refuses_id(details)
+        details = _fetch_details(client, key, remarks)
+        remarks += _describe_fragile_policy(client, details.arn)
+    remarks += describe_id_for_terraform(details)
     is_held = details.state == HELD_STATE
     if is_held:
-        print_message(*explain_hold(key))
-    if as_json:
-        print_json(details)
-        return ExitStatus.DONE
+        problem, advice = explain_hold(key)
+        remarks.append(Remark(problem, [advice]))
     hidden = ["(unknown while the key is held)" if is_held else "(you may not read this)"]
     schedule = (
         f"every {details.rotation_days} days, next at {details.next_rotation}" if details.rotation_days else "off"
     )
-    printing.print_fields(
+    fields = Fields(
         {
             "name": hidden if details.names is None else details.names,
             "ARN": [details.arn],
@@ -93,25 +93,25 @@ def show_key(options: ConnectionOptions, key: str, *, as_json: bool) -> int:
             "tags": hidden if details.tags is None else [f"{name}={value}" for name, value in details.tags.items()],
         }
     )
-    return ExitStatus.DONE
+    return Result(report=details, lines=[fields], remarks=remarks)
 
 
-def warn_of_fragile_policy(client: KmsClient, arn: str) -> None:
-    """Warn if the caller can see that the right to change a key's policy depends on its names or tags."""
+def _describe_fragile_policy(client: KmsClient, arn: str) -> Iterator[Remark]:
     from keystead.client import key_labels  # noqa: PLC0415 - the policy evaluator is slow to import
+    from keystead.core.access.lockout import find_needed_labels  # noqa: PLC0415 - likewise
 
     with suppress(ServiceError, OperatorError):
-        key_labels.warn_of_needed_labels(key_labels.fetch_labeled_key(client, arn))
+        yield from key_labels.describe_needed_labels(find_needed_labels(key_labels.fetch_labeled_key(client, arn)))
 
 
-def warn_if_terraform_refuses_id(key: KeyReport) -> None:
-    """Name the alias to use instead, because a key keeps its ID for life."""
+def describe_id_for_terraform(key: KeyReport) -> Iterator[Remark]:
+    """Name the alias to use if Terraform refuses a key's ID, which the key keeps for life."""
     if is_accepted_by_terraform(key.id):
         return
     alias = ALIAS_PREFIX + (key.names[0] if key.names else "NAME")
-    print_message(f"Terraform and OpenTofu refuse this key's ID and ARN in some places; give them {alias} instead")
+    yield Remark(f"Terraform and OpenTofu refuse this key's ID and ARN in some places; give them {alias} instead")
     if key.names == []:
-        print_message(f"to create the alias: aws kms create-alias --alias-name {alias} --target-key-id {key.id}")
+        yield Remark(f"to create the alias: aws kms create-alias --alias-name {alias} --target-key-id {key.id}")
 
 
 def build_report(
@@ -138,7 +138,7 @@ def build_report(
     )
 
 
-def _fetch_details(client: KmsClient, key: str) -> KeyDetails:
+def _fetch_details(client: KmsClient, key: str, remarks: list[Remark]) -> KeyDetails:
     metadata = describe_key(client, key)
     arn = metadata["Arn"]
     deletion = format_timestamp(metadata["DeletionDate"]) if "DeletionDate" in metadata else ""
@@ -158,7 +158,7 @@ def _fetch_details(client: KmsClient, key: str) -> KeyDetails:
         suspension = None
     names = None if aliases is None else [alias["AliasName"] for alias in aliases]
     report = build_report(metadata, names, tags, is_suspended=suspension not in {None, "NONE"})
-    rotation_days, next_rotation = _fetch_rotation_schedule(client, arn)
+    rotation_days, next_rotation = _fetch_rotation_schedule(client, arn, remarks)
     return KeyDetails(
         **msgspec.structs.asdict(report),
         suspension=suspension,
@@ -190,7 +190,7 @@ def _fetch_shredding_dates(client: KmsClient, arn: str) -> tuple[str | None, str
     return due, format_timestamp(shredding["HeldUntilDate"]) if "HeldUntilDate" in shredding else ""
 
 
-def _fetch_rotation_schedule(client: KmsClient, arn: str) -> tuple[int | None, str | None]:
+def _fetch_rotation_schedule(client: KmsClient, arn: str, remarks: list[Remark]) -> tuple[int | None, str | None]:
     try:
         status = client.request("GetKeyRotationStatus", KeyId=arn)
     except ServiceError as error:
@@ -200,7 +200,7 @@ def _fetch_rotation_schedule(client: KmsClient, arn: str) -> tuple[int | None, s
             return None, None
         raise
     if "OnDemandRotationStartDate" in status:
-        print_message("a rotation has begun, but the key uses its old material until every region has the new")
+        remarks.append(Remark("a rotation has begun, but the key uses its old material until every region has the new"))
     if not status["KeyRotationEnabled"]:
         return 0, ""
     return status["RotationPeriodInDays"], format_timestamp(status["NextRotationDate"])
@@ -220,27 +220,26 @@ def _list_items_unless_access_denied(
         raise
 
 
-def warn_of_related_keys(client: KmsClient, key_id: str) -> bool:
-    """Warn if other regions may have the same key material, and return whether they may."""
+def describe_related_keys(client: KmsClient, key_id: str) -> list[Remark]:
+    """Return a warning if other regions may have the same key material."""
     if "mrk-" not in key_id:
-        return False
+        return []
     regions = "other regions"
     with suppress(ServiceError):  # the caller may lack this permission
         metadata = client.request("DescribeKey", KeyId=key_id)["KeyMetadata"]
         copies = metadata["MultiRegionConfiguration"]
         keys = [copies["PrimaryKey"], *copies["ReplicaKeys"]]
         regions = ", ".join(key["Region"] for key in keys if key["Arn"] != metadata["Arn"])
-    if regions:
-        print_message(
-            f"warning: this covers only {client.region}",
-            f"the related keys in {regions} have the same material, but their own state and events",
-        )
-    return bool(regions)
+    detail = f"the related keys in {regions} have the same material, but their own state and events"
+    return [Remark(f"warning: this covers only {client.region}", [detail])] if regions else []
 
 
 def describe_loss_of_data(client: KmsClient, key_id: str) -> str:
     """Warn of related keys, and return what the end of this key means for its data."""
-    exception = ", unless a related key remains" if warn_of_related_keys(client, key_id) else ""
+    exception = ""
+    for warning in describe_related_keys(client, key_id):
+        print_message(warning.text, *warning.details)
+        exception = ", unless a related key remains"
     return f"all data that is still encrypted under the key is then lost{exception}"
 
 

@@ -1,16 +1,18 @@
 """For commands that take several files and directories: works through the files, and accounts for each."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead import errors
 from keystead.client.input_files import Exclusions, InputFile, PathSearch, is_directory
 from keystead.client.windows import expand_wildcards
 from keystead.host.output_file import advise_on_write_error
-from keystead.host.terminal import ExitStatus, print_json, print_message, reopen_closed_standard_streams
-from keystead.output.coverage import Unread, report_unfinished
+from keystead.host.terminal import print_message, reopen_closed_standard_streams
+from keystead.output.coverage import Unread, add_failure, add_unfinished
+from keystead.output.result import Remark, Result
 
 OVERWRITE_ADVICE: Final = "remove that file, or add --force to replace the outputs that do not match"
 REPEAT_ADVICE: Final = "correct the errors or leave those files out with --exclude, and repeat the command"
@@ -26,6 +28,7 @@ class FileResult(msgspec.Struct, frozen=True):
     keys: Sequence[str] = ()
     output: str = ""
     error: str = ""
+    changed: bool = False
 
 
 Action = Callable[[InputFile], tuple[str, FileResult]]
@@ -38,18 +41,22 @@ def find_single_file(paths: Sequence[str]) -> str | None:
     return names[0] if len(names) == 1 and not is_directory(names[0]) else None
 
 
-def print_skipped(files: Sequence[str], reason: str) -> None:
+def describe_skipped(files: Sequence[str], reason: str) -> list[Remark]:
     """Name the first of the files that are none of a command's business."""
-    if files:
-        more = f" and {len(files) - _MAX_NAMED_FILES} more" if len(files) > _MAX_NAMED_FILES else ""
-        print_message(f"skipped as {reason}: {', '.join(files[:_MAX_NAMED_FILES])}{more}")
+    more = f" and {len(files) - _MAX_NAMED_FILES} more" if len(files) > _MAX_NAMED_FILES else ""
+    return [Remark(f"skipped as {reason}: {', '.join(files[:_MAX_NAMED_FILES])}{more}")] if files else []
+
+
+def _print_skipped(files: Iterable[InputFile], reason: str) -> None:
+    for remark in describe_skipped([file.name for file in files], reason):
+        print_message(remark.text)
 
 
 def search_paths(paths: Sequence[str], exclusions: Exclusions, output_directory: str = "") -> PathSearch:
     """Search the directories among the paths, and say what is skipped without being missed."""
     search = PathSearch(paths, exclusions, output_directory)
-    print_skipped([file.name for file in search.excluded], "excluded")
-    print_skipped([file.name for file in search.linked_directories], "links to directories")
+    _print_skipped(search.excluded, "excluded")
+    _print_skipped(search.linked_directories, "links to directories")
     return search
 
 
@@ -75,7 +82,7 @@ class Batch:
         unwanted = dict.fromkeys(filter(is_unwanted, self.files))
         self.files = [file for file in self.files if file not in unwanted]
         if reason:
-            print_skipped([file.name for file in unwanted], reason)
+            _print_skipped(unwanted, reason)
         return list(unwanted)
 
     def leave_out(self, file: InputFile, error: errors.OperatorError) -> None:
@@ -106,27 +113,34 @@ class Batch:
                 self.results.append(result)
 
     def conclude(
-        self, participle: str, advice: str, unfinished: Sequence[Unread] = (), *, as_json: bool, is_check: bool = False
-    ) -> int:
-        """Return WAITING if something is left to do. If no file has succeeded, raises the first kind of error.
+        self,
+        participle: str,
+        advice: str,
+        unfinished: Sequence[Unread] = (),
+        *,
+        remarks: Sequence[Remark] = (),
+        is_check: bool = False,
+    ) -> Result:
+        """The status is WAITING if something is left to do, and that of the first error if no file has succeeded.
 
         It is a success if all files are excluded, except for a check, which would vouch for nothing.
         """
-        if as_json:
-            print_json(self.results)
-        if not self.results:
+        total, changed = len(self.results), sum(result.changed for result in self.results)
+        failed = len(self._failures) + sum(result.error == _NOT_TRIED for result in self.results)
+        result = Result(report=self.results, changed=None if is_check else changed > 0, remarks=remarks)
+        if not total:
             problem = f"no file was {participle}, because all were skipped"
             if is_check or not self.excluded:
-                raise errors.NotFoundError(problem, "check the paths")
-            print_message(problem)
-            return ExitStatus.DONE
-        if self._failures:
-            failed = len(self._failures) + sum(result.error == _NOT_TRIED for result in self.results)
-            problem = f"{failed} of {len(self.results)} files were not {participle}"
-            if failed == len(self.results):
-                raise self._failures[0](problem, advice)
-            unfinished = [Unread(problem, advice), *unfinished]
-        return report_unfinished(unfinished)
+                return add_failure(result, errors.NotFoundError(problem, "check the paths"))
+            return replace(result, headlines=[Remark(problem)])
+        problem = f"{failed} of {total} files were not {participle}"
+        if failed == total:
+            return add_failure(result, self._failures[0](problem, advice))
+        if total > 1:  # the line of a single file says it all
+            kept = 0 if is_check else total - failed - changed
+            summary = f"{participle} {total - failed - kept} of {total} files"
+            result = replace(result, headlines=[Remark(f"{summary}; {kept} needed no change" if kept else summary)])
+        return add_unfinished(result, [Unread(problem, advice), *unfinished] if failed else unfinished)
 
     def _note_failure(self, file: InputFile, error: errors.OperatorError, message: str) -> None:
         print_message(message, error.next_step)

@@ -186,6 +186,14 @@ class AwsProfile:
         require_secure_url(request.url)
 
 
+def may_need_sign_in(name: str | None) -> bool:
+    """Return whether a profile gets its credentials from a program or a service, and not from a stored access key."""
+    if name is None and os.environ.get("AWS_ACCESS_KEY_ID"):
+        return False
+    settings = CREDENTIAL_SETTINGS & {*os.environ, *Session(profile=name).get_scoped_config()}
+    return not set(map(str.lower, settings)) <= {"aws_access_key_id", "aws_secret_access_key", "aws_session_token"}
+
+
 def list_configured_endpoints() -> list[str]:
     """Return the endpoints outside AWS that the shell and its profile name, without fetching credentials."""
     session = Session()

@@ -27,6 +27,7 @@ from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import create_output_file
 from keystead.output.coverage import Unread
+from keystead.output.result import Result
 
 
 class Changes(msgspec.Struct, frozen=True, kw_only=True):
@@ -75,12 +76,9 @@ class _PlaintextReader:
 
 
 def reencrypt_files(
-    connection: ConnectionOptions, names: Sequence[str], changes: Changes, *, exclude: Sequence[str] = (), as_json: bool
-) -> int:
-    """Re-encrypt each file, even if others fail, and return WAITING if something still needs the old keys.
-
-    If no file succeeds, raises the kind of OperatorError that came first.
-    """
+    connection: ConnectionOptions, names: Sequence[str], changes: Changes, *, exclude: Sequence[str] = ()
+) -> Result:
+    """Re-encrypt each file, even if others fail. The status is WAITING if something still needs the old keys."""
     files.require_unreserved_context([*changes.context, *changes.removed_context])
     changes = replace(changes, keys=files.expand_key_names(changes.keys))
     batch = Batch(names, exclude)
@@ -100,7 +98,7 @@ def reencrypt_files(
             unfinished.append(Unread(linked[name], f"re-encrypt what this finds: find DIRECTORY -xdev -inum {inode}"))
     batch.results = [replace(result, error=linked.get(result.file, result.error)) for result in batch.results]
     advice = "keep their old keys, correct the errors or leave those files out with --exclude, and try again"
-    return batch.conclude("re-encrypted", advice, unfinished, as_json=as_json)
+    return batch.conclude("re-encrypted", advice, unfinished)
 
 
 def _is_link_within_directory(file: InputFile) -> bool:
@@ -143,9 +141,9 @@ def _reencrypt_file(
         _reject_small_ciphertext(services, source, file.name, changes)
         outcome, arns = _replace_file(services, source, Path(file.resolve()), changes, unfinished)
     old = source.status
-    if Path(file.name).stat().st_ino != old.st_ino:
+    if changed := Path(file.name).stat().st_ino != old.st_ino:
         links[old.st_dev, old.st_ino] = (file.name, old.st_nlink - 1)
-    return outcome, FileResult(file.name, arns, file.name)
+    return outcome, FileResult(file.name, arns, file.name, changed=changed)
 
 
 def _reject_small_ciphertext(services: _Services, source: streams.CountingSource, name: str, changes: Changes) -> None:

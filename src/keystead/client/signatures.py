@@ -26,9 +26,10 @@ from keystead.core.keys import specs
 from keystead.core.text import decode_text
 from keystead.host.access_lists import copy_access_list
 from keystead.host.advice import format_command
+from keystead.host.arguments import parse_choice
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import PRIVATE_FILE_MODE, PUBLIC_FILE_MODE, create_output_file
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.result import Remark, Result
 from keystead.primitives import presence
 
 _MAX_RAW_MESSAGE_BYTES: Final = 4096
@@ -52,7 +53,6 @@ class SignatureOptions(msgspec.Struct, frozen=True, kw_only=True):
     algorithm: str | None = None
     is_offline: bool = False
     force: bool = False
-    as_json: bool = False
     exclude: Sequence[str] = ()
 
 
@@ -139,61 +139,63 @@ def _describe_invalid_signature(source: streams.CountingSource, key: _ServiceKey
     return f"the signature of {streams.describe_source(source.name)} is not valid for {key.name} and {key.algorithm}"
 
 
-def sign_file(connection: ConnectionOptions, name: str, output: str | None, options: SignatureOptions) -> int:
+def sign_file(connection: ConnectionOptions, name: str, output: str | None, options: SignatureOptions) -> Result:
     """Sign a file or standard input, and write the signature; raises OperatorError."""
     output = output or _name_signature(name)
-    if options.as_json and streams.is_standard_output(output):
-        raise errors.UsageError("with --json, the signature cannot also go to standard output", "name a file")
     if presence.exists(Path(output)) and presence.exists(Path(name)) and Path(output).samefile(name):
         raise errors.UsageError(f"the signature would replace {name}", "name another file with --output")
-    with (
-        streams.open_source(name) as source,
-        connect(connection) as client,
-        streams.open_output(output, source, force=options.force, mode=_choose_mode(source)) as target,
-    ):
-        if target.isatty():
-            raise errors.UsageError("refusing to write a signature to a terminal", "name a file with --output")
-        key = _ServiceKey(client, options)
-        target.write(key.sign(source))
-        if source.size is not None and not streams.is_stream(output):
-            _copy_readers(source, target.fileno())
-    if options.as_json:
-        print_json({"signature": output, "key": key.name, "algorithm": key.algorithm})
-    else:
-        print_message(f"signed with {key.name} and {key.algorithm}: {output}")
-    return ExitStatus.DONE
+    with streams.open_source(name) as source, connect(connection) as client:
+        if changed := options.force or not streams.is_regular_file(output):
+            with streams.open_output(output, source, force=options.force, mode=_choose_mode(source)) as target:
+                if target.isatty():
+                    raise errors.UsageError("refusing to write a signature to a terminal", "name a file with --output")
+                key = _ServiceKey(client, options)
+                target.write(key.sign(source))
+                if source.size is not None and not streams.is_stream(output):
+                    _copy_readers(source, target.fileno())
+        else:
+            key = _ServiceKey(client, options)
+            _keep_valid_signature(key, source, InputFile(output, output), force=False)
+    return Result(
+        report={"signature": output, "key": key.name, "algorithm": key.algorithm},
+        changed=changed,
+        headlines=[
+            Remark(f"{'signed' if changed else 'already signed'} with {key.name} and {key.algorithm}: {output}")
+        ],
+    )
 
 
-def verify_file(connection: ConnectionOptions, name: str, signature_file: str | None, options: SignatureOptions) -> int:
+def verify_file(
+    connection: ConnectionOptions, name: str, signature_file: str | None, options: SignatureOptions
+) -> Result:
     """Verify the signature of a file or standard input; raises ForbiddenError if it is invalid, and OperatorError."""
     with streams.open_source(signature_file or _name_signature(name)) as source:
         signature = _read_signature(source)
     with streams.open_source(name) as source, _open_key(connection, options) as key:
         key.verify(source, signature)
-    if options.as_json:
-        print_json({"valid": True, "key": key.name, "algorithm": key.algorithm})
-    else:
-        print_lines(f"the signature of {streams.describe_source(name)} is valid for {key.name}")
-    return ExitStatus.DONE
+    return Result(
+        report={"valid": True, "key": key.name, "algorithm": key.algorithm},
+        lines=[f"the signature of {streams.describe_source(name)} is valid for {key.name}"],
+    )
 
 
-def sign_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> int:
+def sign_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> Result:
     """Write a signature beside each file, even if others fail."""
     batch = _search(paths, options.exclude)
     batch.skip(lambda file: file.name.endswith(SIGNATURE_SUFFIX), "signatures without their files")
     batch.require_files("file")
     with connect(connection) as client:
         batch.run(partial(_sign_one_of_many, _ServiceKey(client, options), force=options.force))
-    return batch.conclude("signed", REPEAT_ADVICE, as_json=options.as_json)
+    return batch.conclude("signed", REPEAT_ADVICE)
 
 
-def verify_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> int:
+def verify_files(connection: ConnectionOptions, paths: Sequence[str], options: SignatureOptions) -> Result:
     """Verify the signature beside each file, even if others fail. A file without one fails, and so does the reverse."""
     batch = _search(paths, options.exclude)
     batch.require_files("file")
     with _open_key(connection, options) as key:
         batch.run(partial(_verify_one_of_many, key))
-    return batch.conclude("verified", "do not trust them", as_json=options.as_json, is_check=True)
+    return batch.conclude("verified", "do not trust them", is_check=True)
 
 
 def _search(paths: Sequence[str], exclude: Sequence[str]) -> Batch:
@@ -207,15 +209,14 @@ def _search(paths: Sequence[str], exclude: Sequence[str]) -> Batch:
 
 def _sign_one_of_many(key: _ServiceKey, file: InputFile, *, force: bool) -> tuple[str, FileResult]:
     output = _locate_signature(file)
-    result = FileResult(file.name, [key.name], output.name)
     with file.open() as source:
         if os.path.lexists(output.name) and _keep_valid_signature(key, source, output, force=force):
-            return "was already signed", result
+            return "was already signed", FileResult(file.name, [key.name], output.name)
         output.resolve()  # refuses a link out of the directory
         with create_output_file(Path(output.name), overwrite=force, advice=OVERWRITE_ADVICE) as target:
             target.write(key.sign(source))
             _copy_readers(source, target.fileno())
-    return "is signed", result
+    return "is signed", FileResult(file.name, [key.name], output.name, changed=True)
 
 
 def _keep_valid_signature(key: _ServiceKey, source: streams.CountingSource, output: InputFile, *, force: bool) -> bool:
@@ -223,7 +224,7 @@ def _keep_valid_signature(key: _ServiceKey, source: streams.CountingSource, outp
     try:
         with output.open() as signature:
             key.verify(source, _read_signature(signature))
-            if source.status.st_mode & ~signature.status.st_mode & _READ_PERMISSIONS:
+            if source.size is not None and source.status.st_mode & ~signature.status.st_mode & _READ_PERMISSIONS:
                 _copy_readers(source, signature.descriptor)
     except errors.OperatorError as error:
         if is_fatal(error):
@@ -287,20 +288,16 @@ def _open_key(connection: ConnectionOptions, options: SignatureOptions) -> Itera
             yield _ServiceKey(client, options)
 
 
-def print_public_key(connection: ConnectionOptions, key: str, *, as_json: bool) -> int:
-    """Print the public key of an asymmetric key in PEM; raises OperatorError."""
+def show_public_key(connection: ConnectionOptions, key: str) -> Result:
+    """Return the public key of an asymmetric key in PEM; raises OperatorError."""
     with connect(connection) as client:
         response = client.request("GetPublicKey", KeyId=expand_key_name(key))
     pem = format_pem("PUBLIC KEY", response["PublicKey"]).decode()
-    if as_json:
-        print_json({"key": response["KeyId"], "public_key": pem})
-    else:
-        print_lines(*pem.splitlines())
-    return ExitStatus.DONE
+    return Result(report={"key": response["KeyId"], "public_key": pem}, lines=pem.splitlines())
 
 
-def print_key_set(connection: ConnectionOptions, key: str) -> int:
-    """Print the public key of an asymmetric key as a JSON Web Key Set; raises OperatorError."""
+def show_key_set(connection: ConnectionOptions, key: str) -> Result:
+    """Return the public key of an asymmetric key as a JSON Web Key Set; raises OperatorError."""
     from keystead.primitives.web_keys import build_json_web_key  # noqa: PLC0415 - slow to import
 
     with connect(connection) as client:
@@ -313,16 +310,14 @@ def print_key_set(connection: ConnectionOptions, key: str) -> int:
             f"{key} has the spec {response['KeySpec']}, but --jwks takes only RSA, ECC and Ed25519 keys",
             f"print it in PEM: {format_command('key', 'public', key)}",
         ) from None
-    print_json({"keys": [web_key]})
-    return ExitStatus.DONE
+    key_set = {"keys": [web_key]}
+    return Result(report=key_set, lines=msgspec.json.format(msgspec.json.encode(key_set)).decode().splitlines())
 
 
 def _choose_algorithm(supported: Sequence[str], chosen: str | None) -> str:
     if chosen is None:
         return _DEFAULT_RSA_ALGORITHM if _DEFAULT_RSA_ALGORITHM in supported else supported[0]
-    if chosen not in supported:
-        raise errors.UsageError(f"the key does not support the algorithm {chosen}", f"use {' or '.join(supported)}")
-    return chosen
+    return parse_choice(chosen, supported, "--algorithm with this key")
 
 
 def _read_message(source: streams.CountingSource, algorithm: str) -> tuple[str, bytes]:

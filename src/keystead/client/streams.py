@@ -144,6 +144,11 @@ def is_stream(output: str) -> bool:
     return _find_descriptor(output) is not None or Path(output).is_fifo() or Path(output).is_char_device()
 
 
+def is_regular_file(output: str) -> bool:
+    """Return whether an output exists as a file that an earlier run may have written."""
+    return os.path.isfile(output) and not (os.path.islink(output) or is_stream(output))  # noqa: PTH113, PTH114
+
+
 def _find_descriptor(output: str) -> int | None:
     """Return the descriptor that a shell has opened for this output, if there is one.
 

@@ -16,6 +16,16 @@ _COMMA_BEFORE_PAIR: Final = r",(?=[^,=]+=)"
 _AWS_CLI_TAG_PATTERN: Final = re.compile("(?:Tag)?Key=([^,=]+),(?:Tag)?Value=([^,]*)")
 
 
+def parse_choice(text: str, choices: Iterable[str], option: str) -> str:
+    """Return the choice that a value names in any letter case; raises UsageError."""
+    by_lowercase = {choice.lower(): choice for choice in choices}
+    if text.lower() not in by_lowercase:
+        raise UsageError(
+            f"{text!r} is not a valid value for {option}", f"use one of: {', '.join(by_lowercase.values())}"
+        )
+    return by_lowercase[text.lower()]
+
+
 def parse_pairs(values: Iterable[str] | None, option: str) -> list[tuple[str, str]]:
     """Parse the ``NAME=VALUE`` arguments of an option whose names may repeat; raises UsageError."""
     pairs = []

@@ -9,8 +9,10 @@ from typing import Final
 
 import msgspec
 
+from keystead.errors import OperatorError
+from keystead.host.exit_status import EXIT_STATUSES
 from keystead.host.terminal import ExitStatus, print_message
-from keystead.output.result import Remark
+from keystead.output.result import Remark, Result
 
 _MAX_PRINTED_PLACES: Final = 10
 
@@ -54,6 +56,21 @@ def report_unfinished(missing: Sequence[Unread]) -> ExitStatus:
         return ExitStatus.DONE
     print_message("the result is incomplete", *_format_places(missing))
     return ExitStatus.WAITING
+
+
+def add_unfinished(result: Result, missing: Sequence[Unread]) -> Result:
+    """Return the result with what the command has left undone or unchecked, if anything."""
+    if not missing:
+        return result
+    remarks = [*result.remarks, Remark("the result is incomplete", _format_places(missing))]
+    return msgspec.structs.replace(result, remarks=remarks, status=ExitStatus.WAITING)
+
+
+def add_failure(result: Result, error: OperatorError) -> Result:
+    """Return the result of a command that fails like this error, but still has something to show."""
+    remarks = [*result.remarks, Remark(error.problem, [*error.details, error.next_step])]
+    status = next(EXIT_STATUSES[kind] for kind in type(error).__mro__ if kind in EXIT_STATUSES)
+    return msgspec.structs.replace(result, remarks=remarks, status=status)
 
 
 def _format_places(places: Sequence[Unread]) -> list[str]:

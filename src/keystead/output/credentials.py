@@ -28,7 +28,12 @@ def print_credentials(credentials: ProcessCredentials, *, as_json: bool) -> int:
     if as_json:
         print_json(credentials)
     else:
-        values = (credentials.access_key_id, credentials.secret_access_key, credentials.session_token)
-        pairs = zip(_ENVIRONMENT_VARIABLES, values, strict=True)
-        print_lines(*format_export_commands({name: value for name, value in pairs if isinstance(value, str)}))
+        print_lines(*format_credentials(credentials))
     return ExitStatus.DONE
+
+
+def format_credentials(credentials: ProcessCredentials) -> list[str]:
+    """Return lines for a shell to evaluate."""
+    values = (credentials.access_key_id, credentials.secret_access_key, credentials.session_token)
+    pairs = zip(_ENVIRONMENT_VARIABLES, values, strict=True)
+    return format_export_commands({name: value for name, value in pairs if isinstance(value, str)})

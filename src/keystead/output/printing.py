@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from keystead.core.printable import escape_unprintable
+from keystead.core.printable import TYPOGRAPHIC_CHARACTERS, escape_unprintable
 from keystead.host import terminal
 from keystead.host.exit_status import ExitStatus
 from keystead.output.formatting import create_table, format_multiline_cell, style_text
-from keystead.output.result import Fields, Highlight, Result, Table
+from keystead.output.result import Fields, Highlight, Paths, Result, Table
 
 if TYPE_CHECKING:
     from keystead.output.rich_console import PlainConsole
@@ -42,16 +42,19 @@ def print_result(result: Result, *, as_json: bool = False) -> ExitStatus:
 
 
 def _build_json(result: Result) -> object:
-    if result.changed is None:
+    # Where the report is a list, each of its entries has that member.
+    if result.changed is None or isinstance(result.report, list):
         return result.report
     return {**msgspec.to_builtins(result.report or {}), "changed": result.changed}
 
 
-def _print_line(line: str | Highlight | Table | Fields) -> None:
+def _print_line(line: str | Highlight | Table | Fields | Paths) -> None:
     if isinstance(line, Table):
         print_table(line)
     elif isinstance(line, Fields):
         print_fields(line.values)
+    elif isinstance(line, Paths):
+        terminal.stream_lines(line.paths, keep=TYPOGRAPHIC_CHARACTERS)
     elif isinstance(line, str):
         terminal.print_lines(line)
     elif terminal.is_output_a_terminal():

@@ -35,6 +35,12 @@ class Fields(msgspec.Struct, frozen=True):
     values: Mapping[str, Sequence[str]]
 
 
+class Paths(msgspec.Struct, frozen=True):
+    """One path on each line of standard output, for a program to read. They keep their typographic characters."""
+
+    paths: Sequence[str]
+
+
 class Result(msgspec.Struct, frozen=True, kw_only=True):
     """The outcome of a command. A pure function derives all parts from one report, so they cannot disagree."""
 
@@ -44,7 +50,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     """False if the goal held already; None for a command that only reads. It becomes a member of the JSON."""
     headlines: Sequence[Remark] = ()
     """For standard error, ahead of ``lines`` that are data for a pipe: the verdict, and then what is wrong."""
-    lines: Sequence[str | Highlight | Table | Fields] = ()
+    lines: Sequence[str | Highlight | Table | Fields | Paths] = ()
     """For standard output, beginning with the verdict unless ``headlines`` has it."""
     remarks: Sequence[Remark] = ()
     status: ExitStatus = ExitStatus.DONE

@@ -34,7 +34,7 @@ def service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
 @pytest.fixture
 def keystead(service: Service, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Return a client for Keystead's own operations."""
-    write_model(tmp_path, as_json=False)
+    write_model(tmp_path)
     monkeypatch.setenv("AWS_DATA_PATH", str(tmp_path))
     environment = service.environment
     return boto3.Session(

@@ -46,7 +46,8 @@ def test_each_key_is_rotated_skipped_or_named(regions, run):
         return {outcome["id"]: outcome["result"] for outcome in outcomes if outcome["id"] not in of_other_tests}
 
     first, second, disabled, related = create(), create(), create(), create(MultiRegion=True)
-    others = [create(KeySpec="HMAC_256", KeyUsage="GENERATE_VERIFY_MAC"), create(Origin="EXTERNAL"), disabled]
+    others = [create(Origin="EXTERNAL"), disabled]
+    mac = create(KeySpec="HMAC_256", KeyUsage="GENERATE_VERIFY_MAC")
     client.create_alias(AliasName="alias/first", TargetKeyId=first)
     client.disable_key(KeyId=disabled)
     client.replicate_key(KeyId=related, ReplicaRegion="eu-west-1")
@@ -59,7 +60,7 @@ def test_each_key_is_rotated_skipped_or_named(regions, run):
     assert rotate(f"first {first} {newer}") == {first: "rotated", newer: "rotated"}
     assert rotate(f"first {second} {since}") == {first: "skipped", second: "rotated"}
     assert "rotate its primary key in us-east-1" in run(f"key rotate --all {since} --region eu-west-1", 6).err
-    expected = dict.fromkeys((first, second, newer), "skipped") | dict.fromkeys(others, "failed")
+    expected = dict.fromkeys((first, second, newer, mac), "skipped") | dict.fromkeys(others, "failed")
     assert rotate(f"--all {since}", ExitStatus.WAITING) == expected | {related: "rotated"}
     assert rotate(f"--all {since}", ExitStatus.WAITING) == expected | {related: "skipped"}
     run("key rotate first")
@@ -71,7 +72,7 @@ def test_each_key_is_rotated_skipped_or_named(regions, run):
     [
         "key rotate",
         "key rotate first --all",
-        "key rotate --all --every 90",
+        "key rotate --all --never",
         "key rotate --all --unless-rotated-since 2020-01-31T12:00",
         "key rotate --all --unless-rotated-since 2999-01-31T12:00Z",
         "status --exposed-at 2020-01-31T12:00",

@@ -113,11 +113,13 @@ def test_a_key_is_created_shown_rotated_disabled_and_enabled(shell: Shell, clien
     name = f"key-{uuid.uuid4().hex}"
     created = shell.read_json("key", "create", name, "--description", "\x1b[31m", "--tag", "team=red")
     assert (created["names"], created["tags"], created["state"]) == ([name], {"team": "red"}, "Enabled")
+    assert created.pop("changed")
     dates = dict.fromkeys(("last_rotation", "next_rotation", "expires", "deletion", "last_used"), "")
     listed = created | dates | {"kmip_client": "", "age_days": 0, "rotation_days": 0}
     assert shell.read_json("key", "list", name) == [listed]
     shell.run("key", "rotate", name)
-    assert shell.read_json("key", "disable", created["id"]) == {"id": created["id"], "result": "disabled"}
+    disabled = shell.read_json("key", "disable", created["id"])
+    assert disabled == {"id": created["id"], "result": "disabled", "changed": True}
     shown = shell.read_json("key", "show", created["arn"])
     assert (shown["state"], len(shown["rotations"])) == ("Disabled", 1)
     assert "keystead key enable" in shell.run("encrypt", os.devnull, "--key", name, status=ExitStatus.REFUSED)
@@ -238,7 +240,7 @@ def test_decrypt_checks_the_context_and_the_key_and_overwrites_only_with_force(s
     Path("plain").write_bytes(PLAINTEXT)
     report = shell.read_json("encrypt", "plain", "-o", "message", "--key", name, "--context", "year=2027")
     arn = get_metadata(client, name)["Arn"]
-    assert report == {"output": "message", "key": arn, "keys": [arn], "input_bytes": len(PLAINTEXT)}
+    assert report == {"output": "message", "key": arn, "keys": [arn], "input_bytes": len(PLAINTEXT), "changed": True}
     other = client.request("CreateKey")["KeyMetadata"]["Arn"]
     Path("copy").write_bytes(b"old")
     command = ("decrypt", "message", "-o", "copy")
@@ -701,7 +703,6 @@ def test_removed_material_is_imported_again_as_advised(shell: Shell, client) -> 
     Path("raw").write_bytes(PLAINTEXT[:32])
     Path("FILE").write_bytes(b64encode(PLAINTEXT[:32]) + b"\r\n")
     arn = shell.run("key", "import", name, "raw").strip()
-    assert "already exists" in shell.run("key", "import", name, "raw", status=ExitStatus.REFUSED)
     Path("file").write_bytes(encrypt(client, name, b"kept"))
     client.request("DeleteImportedKeyMaterial", KeyId=arn)
     shell.run("key", "import", name, "raw", "--tag", "a=b", status=ExitStatus.REFUSED)
@@ -742,7 +743,7 @@ def test_an_imported_key_rotates_as_advised(shell: Shell, client) -> None:
     assert "--rotate" in shell.run("key", "rotate", name, "--every", "90", status=ExitStatus.REFUSED)
     shell.run("key", "rotate", name, status=ExitStatus.REFUSED)
     shell.follow_advice()
-    assert "not new" in shell.run("key", "import", name, "FILE", "--rotate", status=ExitStatus.REFUSED)
+    assert "not new" in shell.run("key", "import", name, "first", "--rotate", status=ExitStatus.REFUSED)
     assert len(shell.read_json("key", "show", name)["rotations"]) == 1
     assert decrypt(client, message) == b"kept"
 

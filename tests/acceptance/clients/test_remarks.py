@@ -12,8 +12,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
 MAX_REMARK_LINES = 2
 RESULT_LINES_ON_STDERR = {
-    "key create orders": 0,
-    "key create signing --spec ECC_NIST_P256 --usage SIGN_VERIFY": 0,
+    "key create orders": 1,
+    "key create signing --spec ECC_NIST_P256 --usage SIGN_VERIFY": 1,
     "encrypt invoice --key orders -o invoice.enc": 1,
     "key rotate orders": 1,
     "reencrypt invoice.enc": 1,

@@ -193,7 +193,7 @@ def test_a_joined_host_continues_when_the_first_one_is_lost(  # noqa: PLR0915 - 
 
     Accounts look up what happened on both hosts, and are told that the events of the lost one are missing.
     """
-    write_model(tmp_path, as_json=False)
+    write_model(tmp_path)
     monkeypatch.setenv("AWS_DATA_PATH", str(tmp_path))
     first, second = hosts
     key = str(first.root / "operator_key")

@@ -14,6 +14,7 @@ from keystead.host.terminal import ExitStatus
 from tests.acceptance.object_cleanup import Backend
 from tests.acceptance.service import Service
 from tests.forking.programs import get_keystead_command
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
@@ -71,6 +72,7 @@ def test_objects_decrypt_with_only_the_customers_permission(storage: Service, cl
         assert (tmp_path / "opened").read_bytes() == content
     assert "add --force" in decrypt(storage, tmp_path / "opened", "folder/whole.bin").stderr
     assert (tmp_path / "opened").read_bytes() == first + second
+    run_twice(lambda *words: decrypt(storage, tmp_path / "again", "parts", *words[2:]), "objects decrypt")
 
 
 def test_the_read_only_access_key_changes_nothing(storage: Service, client: Any) -> None:

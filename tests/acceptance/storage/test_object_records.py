@@ -17,6 +17,7 @@ from tests.acceptance.object_cleanup import (
     put_object_with_metadata_update,
 )
 from tests.acceptance.service import Service, run_keystead_command
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("storage")]
 
@@ -64,7 +65,7 @@ def test_locked_versions_keep_their_key(storage: Service, monkeypatch: pytest.Mo
         monkeypatch.setenv(name, value)
     result = run_keystead_command("objects", "rewrap", "vault", "--key-id", new, "--json")
     assert result.returncode == 6
-    assert json.loads(result.stdout) == {"bucket": "vault", "prefix": "", "done": 1, "failed": 2}
+    assert json.loads(result.stdout) == {"bucket": "vault", "prefix": "", "done": 1, "failed": 2, "changed": True}
     summary = run_keystead_command("objects", "rewrap", "vault", "--key-id", new, "--prefix", "held").stdout
     assert "with the prefix 'held' are encrypted under current keys, and 1 still need their old keys" in summary
     assert "a retention period or a legal hold" in result.stderr
@@ -86,4 +87,5 @@ def test_a_rewrap_is_unfinished_while_new_objects_get_the_old_key(storage: Servi
     advised = shlex.split(unfinished.stderr.partition("command: aws ")[2])
     subprocess.run([Path(sys.executable).with_name("aws"), *advised], check=True)
     finished = run_keystead_command("objects", "rewrap", "moving", "--key-id", new["KeyId"])
+    run_twice(run_keystead_command, "objects rewrap", "moving")
     assert finished.returncode == 0, finished.stderr

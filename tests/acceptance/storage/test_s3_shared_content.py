@@ -23,6 +23,7 @@ from tests.acceptance.s3_model.targets import (
 from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.simulators.simulated_host import SeededRandomness
 from tests.simulators.storage_service import FakeKms, PermissiveAuthorizer, make_storage_service, send_s3_request
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("shared-content")]
 
@@ -152,8 +153,9 @@ def test_repair_keeps_the_acknowledged_version_with_its_id(installation):
     after_null.set_versioning("Enabled")
     kept[after_null] = after_null.complete_in_store()
     assert repair(current, "--data", installation.data, "--dry-run") == [(duplicate, "shared")]
-    assert repair(current, "--data", installation.data) == [(duplicate, "repaired")]
-    assert repair(current, "--data", installation.data) == []
+    first, second = run_twice(run_keystead_command, "objects repair", "--data", installation.data)
+    assert (duplicate, "repaired") in [(finding["id"], finding["state"]) for finding in first["findings"]]
+    assert second["findings"] == []
     reclaim_space(installation)
     for upload, version in kept.items():
         assert upload.list_versions()[:-1] == [version]

@@ -459,7 +459,7 @@ def test_data_keys_are_rewrapped_under_another_key(storage, bucket, tmp_path, mo
     assert "nothing was rewrapped" in run_keystead_command("objects", "rewrap", bucket, "--prefix", "typo/").stderr
     kms.create_alias(AliasName=f"alias/{bucket}", TargetKeyId=after)
     done = run_keystead_command("objects", "rewrap", bucket, "--key-id", bucket, "--progress", str(progress), "--json")
-    assert json.loads(done.stdout) == {"bucket": bucket, "prefix": "", "done": 2, "failed": 0}, done.stderr
+    assert json.loads(done.stdout) == {"bucket": bucket, "prefix": "", "done": 2, "failed": 0, "changed": True}
     assert not progress.exists()
     kms.disable_key(KeyId=before)
     versions = client.list_object_versions(Bucket=bucket)["Versions"]

@@ -19,7 +19,7 @@ from keystead.core.protocols.aws_json.model import KEYSTEAD_TARGET_PREFIX
 @pytest.fixture
 def client(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Return a client that botocore made of the written model; it connects to nobody."""
-    write_model(tmp_path, as_json=False)
+    write_model(tmp_path)
     monkeypatch.setenv("AWS_DATA_PATH", str(tmp_path))
     keys = {"aws_access_key_id": "a", "aws_secret_access_key": "b"}
     return Session().create_client("keystead", region_name="us-east-1", endpoint_url="http://localhost:1", **keys)

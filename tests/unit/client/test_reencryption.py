@@ -10,7 +10,7 @@ import pytest
 from keystead.cli.app import run_cli
 from keystead.client import messages, reencryption
 from keystead.client.isolated_profile import create_isolated_client
-from keystead.errors import ForbiddenError, OperatorError, ServiceError
+from keystead.errors import ServiceError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.exit_status import ExitStatus
 from tests.unit.client.scripted_server import serve_responses
@@ -42,24 +42,24 @@ def file(tmp_path, monkeypatch):
     return path
 
 
-def move(file, mode=None, times=1):
+def move(file, mode=None, times=1, status=ExitStatus.DONE):
     changes = reencryption.Changes(
         keys=[ARN], context={}, removed_context=(), mode=mode, source_profile="old", source_region=None
     )
-    reencryption.reencrypt_files(ConnectionOptions(profile="new"), [str(file)] * times, changes, as_json=False)
+    result = reencryption.reencrypt_files(ConnectionOptions(profile="new"), [str(file)] * times, changes)
+    assert result.status == status
+    return str(result.remarks)
 
 
 def test_a_damaged_file_with_the_new_key_does_not_count_as_moved(file):
     move(file)
     file.write_bytes(file.read_bytes()[:-1])
-    with pytest.raises(OperatorError, match="1 of 1 files"):
-        move(file)
+    assert "1 of 1 files" in move(file, status=ExitStatus.FAILED)
 
 
 def test_a_move_leaves_a_file_with_a_key_outside_a_kms(file):
     file.write_bytes(file.read_bytes().replace(b"aws-kms", b"raw-rsa"))
-    with pytest.raises(ForbiddenError):
-        move(file)
+    move(file, status=ExitStatus.REFUSED)
 
 
 def test_new_keys_do_not_silently_replace_a_key_outside_a_kms(file, monkeypatch, capfd):
@@ -80,8 +80,7 @@ def test_a_file_stays_if_its_new_data_key_may_not_be_decrypted(file, monkeypatch
     monkeypatch.setattr(reencryption, "create_isolated_client", lambda name, _: clients[name])
     old_keys = messages.DataKeyProvider(AnotherKeyService(), ["old"], {})
     file.write_bytes(before := b"".join(messages.encrypt_stream(io.BytesIO(b"anvils"), old_keys)))
-    with pytest.raises(ForbiddenError):
-        move(file)
+    move(file, status=ExitStatus.REFUSED)
     assert file.read_bytes() == before
 
 
@@ -136,8 +135,7 @@ def test_an_expired_login_is_tried_once(file, monkeypatch, capfd, setting, respo
         )
         clients = {"old": create_isolated_client("old", None), "new": OneKeyService()}
         monkeypatch.setattr(reencryption, "create_isolated_client", lambda name, _: clients[name])
-        with pytest.raises(ForbiddenError, match="3 of 3 files"):
-            move(file, times=3)
+        assert "3 of 3 files" in move(file, times=3, status=ExitStatus.REFUSED)
     printed = capfd.readouterr().err
     assert len(requests) == printed.count("ExpiredToken") == 1
     assert "aws sts get-caller-identity --profile old" in printed
@@ -161,8 +159,7 @@ def test_a_link_does_not_lead_out_of_the_directory(file):
     directory.mkdir()
     (directory / "link").symlink_to(file)
     before = file.read_bytes()
-    with pytest.raises(OperatorError, match="1 of 1 files"):
-        move(directory, 0o660)
+    assert "1 of 1 files" in move(directory, 0o660, status=ExitStatus.NOT_FOUND)
     assert file.read_bytes() == before
 
 

@@ -88,7 +88,7 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "key enable": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
     "key allow": (("payroll", "shred", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
     "key shred": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
-    "key suspend": (("payroll", "--sealed-key", "taken", *MISSING_PROFILE_OPTIONS), ExitStatus.REFUSED),
+    "key suspend": (("payroll", "--sealed-key", "taken", *MISSING_PROFILE_OPTIONS), ExitStatus.NOT_FOUND),
     "key reinstate": (("payroll", *MISSING_PROFILE_OPTIONS), ExitStatus.USAGE),
     "client-model": (("--directory", "taken"), ExitStatus.FAILED),
     "signer": (("--register", "alice", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),

@@ -25,13 +25,13 @@ class Conclusion(msgspec.Struct, frozen=True):
     """What makes the verdict ``partial``."""
 
     def format_lines(self) -> list[str]:
-        """Return the last lines of the report for people."""
+        """Return the first lines of the report for people."""
         if self.verdict == "failed":
             return ["verdict: failed; records are missing, changed or not from this domain"]
         period = f"{self.since} to {self.until}" if self.since else "none"
-        claim = f"verdict: {self.verdict}; the trails above are unchanged in this period"
+        claim = f"verdict: {self.verdict}; the trails below are unchanged in this period"
         exceptions = [f"  except that {exception}" for exception in self.exceptions]
-        return [f"period: {period}", claim, *exceptions]
+        return [claim, *exceptions, f"period: {period}"]
 
 
 def conclude(trails: Sequence[StoredTrail], unread_writers: Sequence[str], lost: Sequence[LostPeriod]) -> Conclusion:

@@ -55,12 +55,14 @@ from keystead.core.operations.table import OPERATIONS, UNDELETE_KEY_ACTION
 from keystead.errors import NotFoundError, OperatorError, PeerUnavailable, Refusal, UsageError
 from keystead.host import data_directory, service_names, system, terminal
 from keystead.host.advice import build_missing_installation_error, is_cluster_selected
+from keystead.host.arguments import parse_choice
 from keystead.host.config import schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
 from keystead.host.config.pods import parse_pod_name
 from keystead.identifiers import OperatorId, is_key_id, parse_arn
-from keystead.output.coverage import Coverage, Unread, report_unfinished
+from keystead.output.coverage import Coverage, Unread, add_failure, add_unfinished
 from keystead.output.formatting import format_command, format_time, parse_time_or_age
+from keystead.output.result import Remark, Result
 from keystead.persistence.domain.domain_directory import GENESIS_FILE, read_data_format_level
 from keystead.primitives import presence
 from keystead.services.archiver.archives import Archive, list_expected_trail_names
@@ -301,7 +303,7 @@ class TrailReport(msgspec.Struct, frozen=True):
 
 def show_audit_records(
     data: Path, directories: tuple[Path, ...], archive: str, options: AuditFilterOptions, *, as_json: bool
-) -> int:
+) -> Result | None:
     """Print the matching records of all trails in time order, one per line; raises OperatorError."""
     audit_filter = resolve_filter(data, options)
     # An access key works in every region.
@@ -317,16 +319,14 @@ def show_audit_records(
     search = AuditSearch(trails, audit_filter)
     format_entry = _choose_line_format(data, as_json=as_json)
     if not terminal.stream_lines(map(format_entry, search.iter_entries())):
-        return terminal.ExitStatus.DONE
+        return None
     advice = f"see {format_command('audit', 'verify')}"
     broken = [
         Unread(f"sessions may be missing: {_describe_problem(trail)}", advice) for trail in earlier if trail.problem
     ]
-    status = search.conclude(None if directories else data, archive, broken)
-    search.explain_codes()
-    if options.access_key:
-        search.explain_access_keys()
-    return status
+    result = search.conclude(None if directories else data, archive, broken)
+    remarks = [*result.remarks, *search.explain_codes(), *(search.explain_access_keys() if options.access_key else ())]
+    return msgspec.structs.replace(result, remarks=remarks)
 
 
 def _read_restore(data: Path | None, trails: Sequence[StoredTrail]) -> Restore:
@@ -429,23 +429,25 @@ class AuditSearch:
                     del self._unmatched_options[option]
             yield entry
 
-    def conclude(self, data: Path | None, archive: str, known: Sequence[Unread] = ()) -> terminal.ExitStatus:
-        """Say what the search has not covered, and return the exit status; raises OperatorError if a trail is broken.
+    def conclude(self, data: Path | None, archive: str, known: Sequence[Unread] = ()) -> Result:
+        """Return what the search has not covered. It has failed if a trail is broken.
 
         ``data`` is None if copies were searched instead of a host's trails. ``known`` is what else is missing.
         """
-        require_intact_trails(self._trails)
-        self._explain_empty_result()
-        _name_other_places(data, archive, "searched")
+        try:
+            require_intact_trails(self._trails)
+        except OperatorError as error:
+            return add_failure(Result(), error)
+        remarks = [*self._explain_empty_result(), *_name_other_places(data, archive, "searched")]
         shortened = [trail for trail in self._trails if trail.lacks_older_files]
         certain = [trail for trail in shortened if self._lacks_start_of_period(trail)]
         notes = self._describe_older_records([trail for trail in shortened if trail not in certain], archive)
         unread = [*known, *self._describe_older_records(certain, archive), *self._describe_lost_records(archive)]
         unread += self._describe_restores(_read_restore(data, self._trails), archive)
-        for note in dict.fromkeys(notes):
-            terminal.print_message(f"{note.what}; {note.next_step}")
+        remarks += [Remark(f"{note.what}; {note.next_step}") for note in dict.fromkeys(notes)]
         subject = f"the time since {format_time(self._filter.since)}" if self._filter.since else "the whole history"
-        return Coverage(subject, [trail.name for trail in self._trails], unread).report()
+        coverage = Coverage(subject, [trail.name for trail in self._trails], unread)
+        return Result(remarks=[*remarks, *coverage.list_remarks()], status=coverage.status)
 
     def _describe_restores(self, restore: Restore, archive: str) -> list[Unread]:
         since, until = self._filter.since, self._filter.until
@@ -492,16 +494,18 @@ class AuditSearch:
         reaches_start = 0 < trail.first_time <= self._filter.since
         return any(last >= trail.first_part or not reaches_start for _, last in trail.broken_files)
 
-    def _explain_empty_result(self) -> None:
+    def _explain_empty_result(self) -> Iterator[Remark]:
         """Say if nothing matched, so that silence is not taken for "nobody"."""
         if not self._has_matches:
             names = self._format_writers(self._trails) or "this archive"
             start = format_time(self._filter.since) if self._filter.since else "the oldest record"
             end = "now" if self._filter.until is None else format_time(self._filter.until)
-            terminal.print_message(
+            yield Remark(
                 f"no record matches in the audit trails of {names}",
-                f"the period searched, in UTC, is from {start} to {end}",
-                *(f"{option} matches none of the records that were searched" for option in self._unmatched_options),
+                [
+                    f"the period searched, in UTC, is from {start} to {end}",
+                    *(f"{option} matches none of the records that were searched" for option in self._unmatched_options),
+                ],
             )
 
     def _format_writers(self, trails: Sequence[StoredTrail]) -> str:
@@ -511,36 +515,36 @@ class AuditSearch:
         writers = [trail.name if trail.directory else trail.name.partition("-")[0] for trail in trails]
         return ", ".join(dict.fromkeys(names_by_id.get(writer, writer) for writer in writers))
 
-    def explain_access_keys(self) -> None:
+    def explain_access_keys(self) -> Iterator[Remark]:
         """Say what a search by access key has covered, and which other access keys the results lead to."""
         if self._last_time_without_access_key:
-            terminal.print_message(
+            yield Remark(
                 f"events name their access key only since {format_time(self._last_time_without_access_key)}",
-                "search earlier events with --principal",
+                ["search earlier events with --principal"],
             )
         elif self._first_time:
-            terminal.print_message(f"the oldest event that was searched is from {format_time(self._first_time)}")
+            yield Remark(f"the oldest event that was searched is from {format_time(self._first_time)}")
         if self._has_matches:
-            terminal.print_message(f"searched the audit trails of {self._format_writers(self._trails)}")
+            yield Remark(f"searched the audit trails of {self._format_writers(self._trails)}")
         for created in self._created_access_keys:
-            terminal.print_message(f"these requests created the access key {created}; search for it too")
+            yield Remark(f"these requests created the access key {created}; search for it too")
 
-    def explain_codes(self) -> None:
+    def explain_codes(self) -> Iterator[Remark]:
         """Say what the outcomes that are not errors of the API mean, if there were any."""
         for prefix, meaning in _MEANING_BY_CODE_PREFIX.items():
             if prefix in self._code_prefixes:
-                terminal.print_message(f"{prefix} {meaning}")
+                yield Remark(f"{prefix} {meaning}")
 
 
-def _name_other_places(data: Path | None, archive: str, action: str) -> None:
+def _name_other_places(data: Path | None, archive: str, action: str) -> Iterator[Remark]:
     """Name the trails that exist, but that a command has not read. ``data`` is None if it has read copies."""
     if data is None:
         return
     for region, directory in _find_other_regions(data).items():
-        terminal.print_message(f"this host's trails of {region} were not {action}; use --data {directory}")
+        yield Remark(f"this host's trails of {region} were not {action}; use --data {directory}")
     link = data_directory.find_shared_services_directory(data) / service_names.HOST_LINK_SERVICE
     if os.path.lexists(link) and not archive and not is_cluster_selected():
-        terminal.print_message(f"other hosts' trails were not {action}; run this there too, or add --archive")
+        yield Remark(f"other hosts' trails were not {action}; run this there too, or add --archive")
 
 
 def verify_trails(
@@ -549,14 +553,13 @@ def verify_trails(
     archive: str,
     heads: tuple[str, ...],
     *,
-    as_json: bool,
     acknowledge: bool = False,
     allow_missing_start: bool = False,
     accepted_breaks: Sequence[str] = (),
-) -> int:
-    """Verify the audit trails, and print the records of each, the period that they cover, and the verdict.
+) -> Result:
+    """Verify the audit trails, and return the verdict, the period that it covers, and the records of each trail.
 
-    Raises OperatorError if a trail is broken. Returns WAITING if something could not be verified.
+    The status is FAILED if a trail is broken, and WAITING if something could not be verified.
     """
     if archive and source.directory and not source.is_data_named:
         # The trails of an installation that happens to be here would make up for files that the archive lacks.
@@ -586,23 +589,21 @@ def verify_trails(
     _settle_unarchived_blocks(trails, acknowledge=acknowledge)
     empty = [] if directories else [trail for trail in trails if trail.directory and not trail.first_part]
     vanished = [trail.name for trail in empty if _may_be_deleted(trail, source.data)]
-    absent: dict[str, str] = {}
-    if has_documents and (archive or source.directory):
-        absent = _find_absent_writers(trails, source, [trail.name for trail in empty if trail.name not in vanished])
+    unused = [trail.name for trail in empty if trail.name not in vanished]
+    absent = _find_absent_writers(trails, source, unused) if has_documents and (archive or source.directory) else {}
     options: list[object] = [word for directory in directories for word in ("--trail", directory)]
     options += ["--archive", archive] if archive else []
     options += ["--allow-missing-start"] if allow_missing_start else []
-    conclusion = Conclusion("failed")
     try:
         require_intact_trails(trails, options)
         if not allow_missing_start:
             # On its own disk, a trail lacks the files that its writer deleted once they were archived.
             _require_first_files([trail for trail in trails if archive or (directories and not trail.extent.author)])
         _require_heads(trails, digests)
-        conclusion = conclude(trails, [*dict.fromkeys([*absent.values(), *vanished]), *UNREAD_PODS.get()], lost)
-    finally:
-        _print_reports(trails, absent, conclusion, as_json=as_json)
-    _name_other_places(installation, archive, "verified")
+    except OperatorError as error:
+        return add_failure(_build_result(trails, absent, Conclusion("failed")), error)
+    conclusion = conclude(trails, [*dict.fromkeys([*absent.values(), *vanished]), *UNREAD_PODS.get()], lost)
+    result = _build_result(trails, absent, conclusion, *_name_other_places(installation, archive, "verified"))
     unverified = [*list_unverified(trails), *list_unread_pods()]
     unverified += _describe_unrecorded_losses(lost, {*accepted, *gaps.list_acknowledged_gaps(trails, archive)})
     unverified += [
@@ -621,7 +622,7 @@ def verify_trails(
     unverified += [Unread(f"the trail of {name} may have been deleted", _VANISHED_TRAIL_ADVICE) for name in vanished]
     # Breaks are also acknowledged in a writer's container, where no domain can be named.
     unverified += [] if has_documents or acknowledge else [_describe_unchecked_signers(source)]
-    return report_unfinished(unverified)
+    return add_unfinished(result, unverified)
 
 
 def _set_aside_other_regions(
@@ -666,19 +667,18 @@ def _describe_unchecked_signers(source: DomainDocumentLocation) -> Unread:
     )
 
 
-def _print_reports(
-    trails: Sequence[StoredTrail], absent: Mapping[str, str], conclusion: Conclusion, *, as_json: bool
-) -> None:
+def _build_result(
+    trails: Sequence[StoredTrail], absent: Mapping[str, str], conclusion: Conclusion, *remarks: Remark
+) -> Result:
     warnings = [
         f"{name}: no trail of {writer} was found; it was never used, or its records are elsewhere or lost"
         for writer, name in absent.items()
     ]
-    if as_json:
-        terminal.print_json([_build_report(trail, list(absent), conclusion) for trail in trails])
-        for line in warnings:
-            terminal.print_message(line)
-    else:
-        terminal.print_lines(*chain.from_iterable(map(_format_summary, trails)), *warnings, *conclusion.format_lines())
+    return Result(
+        report=[_build_report(trail, list(absent), conclusion) for trail in trails],
+        lines=[*conclusion.format_lines(), *chain.from_iterable(map(_format_summary, trails)), *warnings],
+        remarks=remarks,
+    )
 
 
 def _find_absent_writers(
@@ -787,11 +787,7 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
             f"{options.key!r} is not a key ID or ARN",
             f"use a name, ID or ARN that {format_command('key', 'list')} shows",
         )
-    if options.operation and not _is_audited_operation(options.operation):
-        raise UsageError(
-            f"there is no operation {options.operation!r}",
-            "use an AWS KMS, STS or IAM operation such as Decrypt, or a command such as principal-put",
-        )
+    operation = options.operation and _parse_operation(options.operation)
     if options.access_key is not None and not _ACCESS_KEY_PATTERN.fullmatch(options.access_key):
         # The value is not repeated, because it may be the secret access key.
         raise UsageError(
@@ -805,7 +801,7 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
         access_keys=frozenset([options.access_key] if options.access_key else []),
         key=options.key,
         principal=options.principal,
-        operation=options.operation,
+        operation=operation,
         request=_parse_request_id(options.request) if options.request else b"",
         since=parse_time_or_age(options.since, now) if options.since else 0,
         until=parse_time_or_age(options.until, now) if options.until else None,
@@ -813,10 +809,12 @@ def parse_filter(options: AuditFilterOptions, now: int) -> AuditFilter:
     )
 
 
-def _is_audited_operation(name: str) -> bool:
-    """Return whether a trail can contain this operation. ``keystead principal X`` is logged as ``principal-X``."""
+def _parse_operation(name: str) -> str:
+    """Return an operation as trails spell it. ``keystead principal X`` is logged as ``principal-X``."""
+    if name.lower().startswith(_COMMAND_PREFIXES):
+        return name.lower()
     known = {*OPERATIONS, *(operation for _, operation in IDENTITY_OPERATIONS), *_INTERNAL_OPERATIONS}
-    return name in known or name.startswith(_COMMAND_PREFIXES)
+    return parse_choice(name, [*sorted(known), *(f"{prefix}COMMAND" for prefix in _COMMAND_PREFIXES)], "--operation")
 
 
 def _parse_request_id(text: str) -> bytes:

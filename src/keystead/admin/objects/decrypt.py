@@ -4,12 +4,13 @@ Besides the ciphertext, the caller needs permission to decrypt with the object's
 """
 
 import asyncio
+import hashlib
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import msgspec
@@ -25,8 +26,8 @@ from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, ServiceError, UsageError
 from keystead.host.output_file import create_output_file
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark, Result
 from keystead.primitives import presence
 from keystead.primitives.secret import Secret
 from keystead.services.storage.records.amendments import AmendmentStore
@@ -58,7 +59,7 @@ def parse_object_url(url: str, version: str) -> ObjectName:
     return ObjectName(bucket, key, version)
 
 
-def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, force: bool, as_json: bool) -> int:
+def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, force: bool) -> Result:
     """Write an object's plaintext to a file, once all of it is verified; raises OperatorError."""
     if presence.is_symlink(target) or (
         presence.exists(target) and not presence.is_file(target)
@@ -67,21 +68,27 @@ def decrypt_object(name: ObjectName, target: Path, url: str, signer: Signer, *, 
             f"{target} is not a regular file",
             "choose a regular file: the output cannot be streamed, because all of it must be verified first",
         )
+    advice = "choose another file, or add --force"
     try:
-        with create_output_file(target, overwrite=force, advice="choose another file, or add --force") as output:
-            size = asyncio.run(_decrypt_to_file(name, output, url, signer))
+        if changed := force or not presence.exists(target):
+            with create_output_file(target, overwrite=force, advice=advice) as output:
+                size = asyncio.run(_decrypt(name, output.write, url, signer))
+        else:
+            digest = hashlib.sha256()
+            size = asyncio.run(_decrypt(name, digest.update, url, signer))
+            with target.open("rb") as existing:
+                if hashlib.file_digest(existing, "sha256").digest() != digest.digest():
+                    raise ForbiddenError(f"{target} already exists, and has other content", advice)
     except ServiceError as error:
         kind = NotFoundError if error.code in {"NoSuchKey", "NoSuchBucket", "NoSuchVersion"} else OperatorError
         raise kind(
             f"{name.arn}: {error.message or error.code}", "check the object's name and the object store"
         ) from None
-    if as_json:
-        print_json({"file": str(target), "bytes": size})
-    print_message(f"written: {target}")
-    return ExitStatus.DONE
+    message = f"written: {target}" if changed else f"{target} already has the object's content"
+    return Result(report={"file": str(target), "bytes": size}, changed=changed, headlines=[Remark(message)])
 
 
-async def _decrypt_to_file(name: ObjectName, output: BinaryIO, url: str, signer: Signer) -> int:
+async def _decrypt(name: ObjectName, write: Callable[[bytes], object], url: str, signer: Signer) -> int:
     store, clock = ObjectStore(url, signer, HostClock()), HostClock()
     await store.start()
     try:
@@ -90,7 +97,7 @@ async def _decrypt_to_file(name: ObjectName, output: BinaryIO, url: str, signer:
         stored_object.response.close()
         with _decrypt_data_key_with_fallback(stored_object) as key:
             async for piece in reader.read_plaintext(stored_object, key, 0, stored_object.size):
-                output.write(piece)
+                write(piece)
         return stored_object.size
     finally:
         await store.close()

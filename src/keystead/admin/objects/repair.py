@@ -19,6 +19,7 @@ from keystead.host import terminal
 from keystead.host.data_directory import OBJECT_STORE_KEY_FILE
 from keystead.host.object_store import FILER_SOCKET, find_embedded_store_url, load_request_signer
 from keystead.host.system import HostClock
+from keystead.output.result import Result
 from keystead.primitives.tls import create_client_context
 from keystead.services.storage.records.bucket_records import iter_bucket_names
 from keystead.services.storage.store.object_store import ObjectStore, quote_name
@@ -37,15 +38,15 @@ _DESCRIPTION_BY_STATE: Final = {
 }
 
 
-def repair_embedded_store(data: Path, *, is_dry_run: bool, as_json: bool) -> int:
+def repair_embedded_store(data: Path, *, is_dry_run: bool) -> Result:
     """Repair the store of ``keystead up``; raises OperatorError."""
     url = find_embedded_store_url(data)
     credentials = data.absolute() / OBJECT_STORE_KEY_FILE
     with chdir(data):  # the full path can be too long for a socket
-        return repair_store(url, credentials, "us-east-1", str(FILER_SOCKET), is_dry_run=is_dry_run, as_json=as_json)
+        return repair_store(url, credentials, "us-east-1", str(FILER_SOCKET), is_dry_run=is_dry_run)
 
 
-def repair_store(url: str, credentials: Path, region: str, filer: str, *, is_dry_run: bool, as_json: bool) -> int:
+def repair_store(url: str, credentials: Path, region: str, filer: str, *, is_dry_run: bool) -> Result:
     """Scan and repair all buckets. The exit status is 1 if a finding remains. Raises OperatorError."""
     try:
         store = ObjectStore(url, load_request_signer(credentials, region), HostClock())
@@ -58,11 +59,12 @@ def repair_store(url: str, credentials: Path, region: str, filer: str, *, is_dry
             f"cannot scan the object store at {url}: {error}", "check that it is running, and check the credentials"
         ) from None
     remaining = sum(finding.state != "repaired" for finding in findings)
-    if as_json:
-        terminal.print_json({"buckets": buckets, "findings": msgspec.to_builtins(findings)})
-    else:
-        terminal.print_lines(f"buckets scanned: {buckets}, repaired: {len(findings) - remaining}, left: {remaining}")
-    return terminal.ExitStatus.FAILED if remaining else terminal.ExitStatus.DONE
+    return Result(
+        report={"buckets": buckets, "findings": findings},
+        changed=remaining < len(findings),
+        lines=[f"buckets scanned: {buckets}, repaired: {len(findings) - remaining}, left: {remaining}"],
+        status=terminal.ExitStatus.FAILED if remaining else terminal.ExitStatus.DONE,
+    )
 
 
 async def _repair_buckets(store: ObjectStore, filer: str, *, is_dry_run: bool) -> tuple[int, list[Finding]]:

@@ -28,8 +28,9 @@ from keystead.errors import FormatError, NotFoundError, OperatorError, ServiceEr
 from keystead.host import system, terminal
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.small_files import read_small_file
-from keystead.output.coverage import Unread, report_unfinished
+from keystead.output.coverage import Unread, add_failure, add_unfinished
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark, Result
 from keystead.primitives import presence
 from keystead.transport.http.client import REQUEST_ERRORS, HttpClient
 
@@ -110,9 +111,7 @@ class StorageClient:
         return response.status, response.read()
 
 
-def rewrap_objects(
-    bucket: str, prefix: str, key_id: str, progress: Path | None, rate: float | None, *, as_json: bool
-) -> int:
+def rewrap_objects(bucket: str, prefix: str, key_id: str, progress: Path | None, rate: float | None) -> Result:
     """Re-encrypt the data key of every object version in a bucket; raises OperatorError.
 
     After an interruption, the same command resumes from the position in the ``progress`` file.
@@ -141,18 +140,18 @@ def rewrap_objects(
     if progress is not None:
         progress.unlink(missing_ok=True)
     _require_objects(position)
-    _print_summary(position, as_json=as_json)
     return _conclude(client, position)
 
 
-def _conclude(client: StorageClient, position: RewrapProgress) -> int:
+def _conclude(client: StorageClient, position: RewrapProgress) -> Result:
+    result = _summarize(position)
     failures = Unread(f"{position.failed} versions were not rewrapped", "keep their old keys, and correct the errors")
     if position.failed and not position.done:
-        raise OperatorError(failures.what, failures.next_step)
+        return add_failure(result, OperatorError(failures.what, failures.next_step))
     unfinished = [failures] if position.failed else []
     if position.key_id and not position.prefix:
         unfinished += _check_default_key(client, position.bucket, position.key_id)
-    return report_unfinished(unfinished)
+    return add_unfinished(result, unfinished)
 
 
 def _check_default_key(client: StorageClient, bucket: str, key_id: str) -> list[Unread]:
@@ -182,29 +181,27 @@ def _is_same_key(first: str, second: str) -> bool:
 
 def _require_objects(position: RewrapProgress) -> None:
     # After a mistyped prefix, a report of success could lead an operator to delete a key that is still needed.
-    if not position.done and not position.failed:
-        if not position.prefix:
-            terminal.print_message(f"{position.bucket} has no objects, so there is nothing to rewrap")
-            return
+    if position.prefix and not position.done and not position.failed:
         raise NotFoundError(
             f"nothing was rewrapped, because {position.bucket} has no objects with the prefix {position.prefix!r}",
             "check the bucket and the prefix",
         )
 
 
-def _print_summary(position: RewrapProgress, *, as_json: bool) -> None:
-    if as_json:
-        counts = {"done": position.done, "failed": position.failed}
-        terminal.print_json({"bucket": position.bucket, "prefix": position.prefix, **counts})
-    else:
-        place = f"{position.bucket} with the prefix {position.prefix!r}" if position.prefix else position.bucket
-        failures = f", and {position.failed} still need their old keys" if position.failed else ""
-        terminal.print_lines(
-            f"{position.done} objects and versions of {place} are encrypted under current keys{failures}"
-        )
-    terminal.print_message("not covered: unfinished multipart uploads, and objects written since this command began")
+def _summarize(position: RewrapProgress) -> Result:
+    place = f"{position.bucket} with the prefix {position.prefix!r}" if position.prefix else position.bucket
+    failures = f", and {position.failed} still need their old keys" if position.failed else ""
+    remarks = ["not covered: unfinished multipart uploads, and objects written since this command began"]
+    if not position.done and not position.failed:
+        remarks.insert(0, f"{position.bucket} has no objects, so there is nothing to rewrap")
     if position.key_id:
-        terminal.print_message("before you delete an old key, also replace it in the clients that name it")
+        remarks.append("before you delete an old key, also replace it in the clients that name it")
+    return Result(
+        report={"bucket": position.bucket, "prefix": position.prefix, "done": position.done, "failed": position.failed},
+        changed=position.done > 0,
+        lines=[f"{position.done} objects and versions of {place} are encrypted under current keys{failures}"],
+        remarks=list(map(Remark, remarks)),
+    )
 
 
 def _load_progress(progress: Path | None, initial: RewrapProgress) -> RewrapProgress:

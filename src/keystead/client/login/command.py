@@ -17,7 +17,8 @@ from keystead.client.login.role import RoleDenied, TokenRefused, assume_role
 from keystead.client.login.waiter import PendingSignIn, wait_for_sign_in
 from keystead.errors import OperatorError, UnreachableError
 from keystead.host.clock import HostClock
-from keystead.output.credentials import ProcessCredentials, print_credentials
+from keystead.output.credentials import ProcessCredentials, format_credentials
+from keystead.output.result import Result
 from keystead.primitives.randomness import SystemRandomness
 
 _MIN_CREDENTIALS_LIFETIME_SECONDS: Final = 900
@@ -44,13 +45,13 @@ class LoginOptions(msgspec.Struct, frozen=True, kw_only=True):
     redirect_uri: str
 
 
-def login(options: LoginOptions, *, as_json: bool) -> int:
-    """Print temporary credentials for the role; raises OperatorError."""
+def login(options: LoginOptions) -> Result:
+    """Return temporary credentials for the role; raises OperatorError."""
     require_secure_url(options.url)
     browser.check_redirect_uri(options.redirect_uri, options.port)
     with lock_cache(get_cache_directory()) as cache:
         credentials = _obtain_credentials(options, cache)
-    return print_credentials(credentials, as_json=as_json)
+    return Result(report=credentials, lines=format_credentials(credentials))
 
 
 def _obtain_credentials(options: LoginOptions, cache: LoginCache) -> ProcessCredentials:

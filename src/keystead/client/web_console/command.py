@@ -13,11 +13,11 @@ from keystead.client.web_console.sessions import SessionStore
 from keystead.errors import OperatorError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.clock import HostClock
-from keystead.host.terminal import ExitStatus, print_message, try_print_lines
+from keystead.host.terminal import print_message, try_print_lines
 from keystead.primitives.randomness import SystemRandomness
 
 
-def serve_console(options: ConnectionOptions, port: int, *, as_json: bool) -> int:
+def serve_console(options: ConnectionOptions, port: int, *, as_json: bool) -> None:
     """Serve the console until Ctrl-C; raises OperatorError."""
     profile = create_client(options, user_agent="keystead-console")
     caller = profile.get_caller_identity()
@@ -38,4 +38,3 @@ def serve_console(options: ConnectionOptions, port: int, *, as_json: bool) -> in
         )
         server.sessions = SessionStore(SystemRandomness(), HostClock(), print_link)
         server.serve_forever()
-    return ExitStatus.DONE

@@ -6,8 +6,15 @@ import msgspec
 
 from keystead import errors
 from keystead.client.key_callers import CallersQuery, fetch_callers, resolve_query
-from keystead.client.key_changes import CreateKeyOptions, add_named_key, complete_key_options
+from keystead.client.key_changes import (
+    CreateKeyOptions,
+    add_named_key,
+    build_name_taken_error,
+    complete_key_options,
+    find_key,
+)
 from keystead.client.key_labels import describe_risk, fetch_labeled_key, plan_names, plan_tags
+from keystead.client.key_names import build_new_alias
 from keystead.client.key_reports import KeyReport
 from keystead.client.kms_client import KmsClient
 from keystead.client.web_console.denials import DeniedEvent, explain_denial
@@ -64,9 +71,12 @@ def create_key(client: KmsClient, body: bytes) -> KeyReport:
     options = CreateKeyOptions(
         name=key.name, description=key.description, spec=key.spec, usage=key.usage, tags=key.tags, policy=key.policy
     )
+    options = complete_key_options(options)
+    if existing := find_key(client, build_new_alias(key.name)):
+        raise build_name_taken_error(key.name, existing["KeyState"])
     outcome: list[str] = []
     try:
-        return add_named_key(client, complete_key_options(options), lambda *lines: outcome.extend(lines))
+        return add_named_key(client, options, lambda *lines: outcome.extend(lines))
     except (errors.ServiceError, errors.OperatorError) as error:
         if not outcome:
             raise

@@ -224,10 +224,11 @@ def format_second(number: int) -> str:
     return format_time(FIXED_NOW_MS + number * 1000)
 
 
-def test_the_report_ends_with_the_period_and_the_verdict(shell: Shell) -> None:
+def test_the_report_begins_with_the_verdict_and_its_period(shell: Shell) -> None:
     report = shell("verify")
     assert f"  signed {format_second(2)} to {format_second(4)}\n" in report
-    assert f"\nperiod: {format_second(1)} to {format_second(6)}\nverdict: intact;" in report
+    assert report.startswith("verdict: intact;")
+    assert report.splitlines()[1] == f"period: {format_second(1)} to {format_second(6)}"
 
 
 def test_the_period_begins_where_every_trail_has_its_records(shell: Shell, data: Path) -> None:
@@ -253,7 +254,7 @@ def test_unsigned_records_are_not_covered(shell: Shell, data: Path, newest: int,
 def test_a_break_fails_the_verdict_and_stays_an_exception_once_acknowledged(shell: Shell, data: Path, capsys) -> None:
     for options in (["--head", "ab" * 32], []):
         assert run_cli(["audit", "verify", "--data", str(data), *options]) == ExitStatus.FAILED
-        assert capsys.readouterr().out.splitlines()[-1].startswith("verdict: failed")
+        assert capsys.readouterr().out.startswith("verdict: failed")
         if options:
             remove_middle_file(data / "module-1" / "audit")
     report = shell("verify", "--acknowledge")

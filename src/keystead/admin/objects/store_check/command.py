@@ -13,7 +13,8 @@ from keystead.admin.objects.store_check.scratch_bucket import CheckFailed, Scrat
 from keystead.core.protocols.sigv4.s3 import Signer
 from keystead.errors import ForbiddenError, ServiceError, UnreachableError, UsageError
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus
+from keystead.output.result import Remark, Result
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.storage.store.object_store import ObjectStore, StoreError
 
@@ -57,17 +58,15 @@ class StoreReport(msgspec.Struct, frozen=True):
     """Temporary buckets that could not be deleted."""
 
 
-def check_store(url: str, signer: Signer, *, as_json: bool) -> int:
-    """Check an object store and print the report; raises OperatorError if it cannot be checked."""
+def check_store(url: str, signer: Signer) -> Result:
+    """Check an object store; raises OperatorError if it cannot be checked."""
     _check_url(url)
     report = asyncio.run(run_checks(ObjectStore(url, signer, HostClock())))
-    if as_json:
-        print_json(report)
-    else:
-        print_lines(*_format_report(report))
-    for name in report.buckets_left:
-        print_message(f"could not delete the temporary bucket {name}; delete it with the store's own tools")
-    return choose_exit_status(report)
+    remarks = [
+        Remark(f"could not delete the temporary bucket {name}; delete it with the store's own tools")
+        for name in report.buckets_left
+    ]
+    return Result(report=report, lines=_format_report(report), remarks=remarks, status=choose_exit_status(report))
 
 
 def choose_exit_status(report: StoreReport) -> ExitStatus:
@@ -190,7 +189,7 @@ def _format_report(report: StoreReport) -> list[str]:
         verdict = f"The storage service can use this object store, but clients must not use: {', '.join(unsafe)}."
     else:
         verdict = "The storage service can use this object store."
-    lines += ["", verdict]
+    lines = [verdict, "", *lines, ""]
     if unchecked := dict.fromkeys(check.feature for check in report.checks if check.outcome is CheckOutcome.UNCHECKED):
         lines.append(
             f"Not checked, because requests were denied or throttled: {', '.join(unchecked)}. "

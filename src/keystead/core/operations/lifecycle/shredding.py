@@ -45,10 +45,13 @@ def shred_key(
     response = extension.ShredKeyResponse(
         key_id=key.metadata.arn, shredding_status="SHRED_PENDING", marked_date=to_api_timestamp(marked)
     )
-    tombstone = key.metadata.tombstone
-    if key.metadata.shredded and (tombstone is None or tombstone.cause != "deletion"):
+    if key.metadata.shredded and not _is_only_deleted(key.metadata):
         return OperationResult(response)
     return OperationResult(response, build_change_to_shred_key(context, key, marked))
+
+
+def _is_only_deleted(metadata: KeyMetadata) -> bool:
+    return metadata.tombstone is not None and metadata.tombstone.cause == "deletion"
 
 
 def build_change_to_shred_key(context: OperationContext, key: VerifiedKeyRecord, marked: int) -> KeyTransaction:
@@ -129,6 +132,7 @@ def describe_shredding(
             given_up_region=progress.given_up_region,
             holders=[describe_sealing_key_for_response(holder) for holder in progress.holders],
             held_key=describe_key_metadata(metadata, context.now) if is_held(metadata, context.now) else None,
+            is_final=not _is_only_deleted(metadata) if metadata.shredded else None,
             **_describe_scheduled_shredding(metadata, context.hold_terms),
         )
     )

@@ -165,6 +165,8 @@ class DescribeShreddingResponse(Shape, frozen=True, kw_only=True):
     """If the key is only refused and held from its due date: the earliest date on which it is marked."""
     held_key: shapes.KeyMetadata | None = None
     """The key's metadata, if it is past ``due_date`` but not marked. DescribeKey does not find such a key."""
+    is_final: bool | None = None
+    """For a marked key: false while it is only deleted, so that ShredKey would still rule out its undeletion."""
 
 
 class SuspendKeyRequest(Shape, frozen=True, kw_only=True):
