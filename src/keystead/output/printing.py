@@ -31,11 +31,11 @@ def print_result(result: Result, *, as_json: bool = False) -> ExitStatus:
     """Print a result and then its remarks, and return its exit status."""
     for headline in result.headlines:
         terminal.print_message(headline.text, *headline.details)
-    if as_json:
-        terminal.print_json(_build_json(result))
-    else:
+    if not as_json:
         for line in result.lines:
             _print_line(line)
+    elif (document := _build_json(result)) is not None:  # a stream has printed its own
+        terminal.print_json(document)
     for remark in result.remarks:
         terminal.print_message(remark.text, *remark.details)
     return result.status

@@ -69,7 +69,7 @@ def save(tmp_path):
 
 def verify(save, public_key, signature, message=b"app"):
     options = SignatureOptions(key=str(save(public_key, "pub")), is_offline=True)
-    return verify_file(ConnectionOptions(), str(save(message)), str(save(signature, "sig")), options)
+    return verify_file(ConnectionOptions(), str(save(message)), str(save(signature, "sig")), options).status
 
 
 def count_trusted(file):

@@ -39,8 +39,7 @@ ASKING_COMMANDS = {
     "admin/repository/clock.py": ["repository confirm-clock"],
     "admin/repository/lost_changes.py": ["repository recover", "repository accept-loss"],
     "client/access/profiles.py": ["access retire"],
-    "client/key_changes.py": ["key shred", "key suspend"],
-    "client/key_deletion.py": ["key delete"],
+    "client/key_changes.py": ["key shred", "key suspend", "key delete"],
     "client/key_import.py": ["key import"],
     "client/key_labels.py": ["key tag", "key name", "key create", "key import"],
 }

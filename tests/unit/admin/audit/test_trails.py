@@ -155,6 +155,7 @@ def test_audit_records_of_all_modules_are_shown_in_order(shell: Shell) -> None:
 def test_filters_show_only_matching_records(shell: Shell) -> None:
     """Each option selects; two options must both match."""
     assert shell.list_shown_requests("--key", OTHER_KEY_ARN) == [2]
+    assert shell.list_shown_requests("--operation", "decrypt") == [3]
     assert shell.list_shown_requests("--principal", "role/app") == [6]
     assert shell.list_shown_requests("--operation", "Decrypt", "--failed") == [3]
     assert shell.list_shown_requests("--request", "00000000-0000-0000-0000-000000000004") == [4]
@@ -179,7 +180,7 @@ def test_time_filters_accept_timestamps_or_durations_before_now() -> None:
     [
         ("--key", "alias/pay"),
         ("--key", f"arn:aws:kms:{REGION}:{ACCOUNT}:alias/pay"),
-        ("--operation", "decrypt"),
+        ("--operation", "Decript"),
         ("--request", "7"),
         ("--since", "recently"),
     ],
@@ -305,7 +306,7 @@ def test_an_intact_audit_trail_passes_verification(shell: Shell) -> None:
         "conclusion": {"verdict": "intact", "since": format_second(1), "until": format_second(6), "exceptions": []},
     }
     assert second["last_part"] == 1
-    assert shell("verify").splitlines()[:3] == [
+    assert shell("verify").splitlines()[2:5] == [
         "module-1: files 1 to 2, records 1 to 4, signed up to 4",
         f"  signer {first['module']}",
         f"  head   {first['head']}",
@@ -344,7 +345,7 @@ def test_audit_files_in_another_directory_can_be_verified(shell: Shell, data: Pa
     """Older parts may be elsewhere. With the domain's documents, membership is verified too."""
     (tmp_path / "copy").mkdir()
     (data / "module-1" / "audit" / "1.log").rename(tmp_path / "copy" / "1.log")
-    assert shell("verify").startswith("module-1: file 2, records 3 to 4, signed up to 4\n")
+    assert shell("verify").splitlines()[2] == "module-1: file 2, records 3 to 4, signed up to 4"
     (copy,) = shell.verify_trails("--trail", str(tmp_path / "copy"))
     assert (copy["module"], copy["last_part"]) == (make_module_identity("module-1").id.hex(), 1)
     documents = ("--domain-directory", str(data / "domain"), "--domain", DOMAIN)
