@@ -32,6 +32,8 @@ USERS = (
     Step("access list", "payroll"),
     Step("access who payroll", "tour"),
     Step("policy explain --principal user/tour --action kms:Decrypt --key payroll"),
+    Step("access grant tour --key payroll --output moved.profile", "did not write"),
+    Step("access revoke AKIAAAAAAAAAAAAAAAAA", "there is no access key", ExitStatus.NOT_FOUND),
     Step("access issue tour --output second.profile"),
     Step("access retire tour --yes"),
     Step("access grant tour --key pay*"),

@@ -130,7 +130,7 @@ def eraser(tmp_path_factory: pytest.TempPathFactory) -> boto3.Session:
     policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     for arguments in (
         ("principal", "put", "user/pytest-eraser", "--policy", str(policy)),
-        ("access", "grant", "pytest-eraser", "--output", str(profile)),
+        ("access", "issue", "pytest-eraser", "--output", str(profile)),
     ):
         subprocess.run([_find_program(), *arguments], check=True)  # noqa: S603
     session = botocore.session.Session(profile="pytest-eraser")

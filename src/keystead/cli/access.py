@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from keystead.cli.options import DataOption, JsonOption, RegionOption, is_data_option_typed
+from keystead.cli.options import RARE_OPTIONS, DataOption, RegionOption, is_data_option_typed
 from keystead.errors import UsageError
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
-from keystead.output.printing import TerminalDialog, print_result
+from keystead.output.printing import TerminalDialog
+from keystead.output.result import Result
 
 if TYPE_CHECKING:
     from keystead.client.access.store import AccessStore
@@ -42,7 +43,11 @@ KeysOption = Annotated[
 ]
 ContextOption = Annotated[
     list[str] | None,
-    typer.Option(metavar="NAME=VALUE", help="Only for encryption contexts with this pair. Repeat it to require more."),
+    typer.Option(
+        metavar="NAME=VALUE",
+        help="Only for encryption contexts with this pair. Repeat it to require more.",
+        rich_help_panel=RARE_OPTIONS,
+    ),
 ]
 CaBundleOption = Annotated[
     Path | None,
@@ -50,6 +55,7 @@ CaBundleOption = Annotated[
         metavar="FILE",
         help="PEM file with the private certificate authority of this host's certificate.",
         show_default="the host's trust file, or with --iam your profile's",
+        rich_help_panel=RARE_OPTIONS,
     ),
 ]
 ReadAsOption = Annotated[
@@ -111,8 +117,8 @@ def grant(  # noqa: PLR0913, options of a command
             "--output",
             "-o",
             metavar="FILE",
-            help="Create an access key, and write its AWS profile to this file. Only a revoked profile is replaced.",
-            show_default="NAME.profile, if the user has no access key",
+            help="If the user has no access key, create one, and write its AWS profile to this file.",
+            show_default="NAME.profile",
         ),
     ] = None,
     region: RegionOption = None,
@@ -120,22 +126,24 @@ def grant(  # noqa: PLR0913, options of a command
     iam: IamOption = False,
     profile: IamProfileOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
-    """Let a user or role use keys. Creates it if needed, and writes its AWS profile.
+) -> Result:
+    """Let an application or a person use keys.
 
+    Creates the user or role if needed, and writes a user's first AWS profile. For another, use keystead access issue.
     Warns if other policies keep the jobs from working. For a prefix, view and admin, it assumes the default key policy.
     With --iam, it cannot see permissions boundaries and service control policies.
     Access to a prefix follows the name: it begins when a key gets such a name, and ends when the key loses it.
 
     Needs the host, --namespace or --iam.
+
+    Example: keystead access grant billing --key orders
     """
     from keystead.client.access.jobs import AccessOptions, grant_access
 
     options = AccessOptions(keys=tuple(key or ()), jobs=tuple(job or ()))
     pairs = frozenset(parse_unique_pairs(context, "--context").items())
     store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
-    raise typer.Exit(print_result(grant_access(store, name, options, pairs, output), as_json=as_json))
+    return grant_access(store, name, options, pairs, output)
 
 
 @app.command("import")
@@ -146,16 +154,15 @@ def import_(
         str | None, typer.Option(metavar="NAME", help="Name of the new profile.", show_default="the user's name")
     ] = None,
     force: Annotated[bool, typer.Option("--force", help="Replace an AWS profile with that name.")] = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Check a profile, and add it to your AWS configuration. Run this on your own computer."""
     from keystead.client.import_profile import import_profile
 
-    raise typer.Exit(import_profile(file, profile, force=force, as_json=as_json))
+    return import_profile(file, profile, force=force)
 
 
 @app.command("list")
-def list_(  # noqa: PLR0913, options of a command
+def list_(
     invocation: typer.Context,
     name: Annotated[str | None, typer.Argument(help="Only this user or role.")] = None,
     *,
@@ -165,23 +172,24 @@ def list_(  # noqa: PLR0913, options of a command
     iam: IamOption = False,
     profile: IamProfileOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """List what keystead access has granted.
 
     This omits the root user, roles that a principal can assume, and what key policies and grants allow.
+
+    Example: keystead access list --key orders
     """
     from keystead.client.access.jobs import AccessOptions, list_access
 
     options = AccessOptions(keys=tuple(key or ()))
     store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
-    raise typer.Exit(print_result(list_access(store, name, options), as_json=as_json))
+    return list_access(store, name, options)
 
 
 @app.command()
 def revoke(  # noqa: PLR0913, options of a command
     invocation: typer.Context,
-    name: NameArgument,
+    name: Annotated[list[str], typer.Argument(metavar="NAME|ID...", help="A user or role, or the IDs of access keys.")],
     *,
     key: KeysOption = None,
     job: Annotated[
@@ -193,19 +201,21 @@ def revoke(  # noqa: PLR0913, options of a command
     iam: IamOption = False,
     profile: IamProfileOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
-    """Revoke access to keys. Without --key, --job or --context, end all Allows, credentials and sessions.
+) -> Result:
+    """Revoke someone's access, or a leaked access key.
 
-    Denies and the permissions boundary stay. Exits with 6 if it sees access remain, or another host lacks the change.
+    A user or role loses all Allows, credentials and sessions. Its Denies and its permissions boundary stay.
+    Exits with 6 if it sees access remain, or another host lacks the change.
     With --key, --job or --context, it exits with 0 only if it has shown that the access they name has ended.
+
+    Example: keystead access revoke billing
     """
     from keystead.client.access.jobs import AccessOptions, revoke_access
 
     options = AccessOptions(keys=tuple(key or ()), jobs=tuple(job or ()))
     pairs = frozenset(parse_unique_pairs(context, "--context").items())
     store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
-    raise typer.Exit(print_result(revoke_access(store, name, options, pairs), as_json=as_json))
+    return revoke_access(store, name, options, pairs)
 
 
 @app.command()
@@ -216,8 +226,7 @@ def who(
     region: RegionOption = None,
     ca_bundle: CaBundleOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """List everyone who can use a key, by any policy or grant. Exits with 6 if something could not be read.
 
     It also says who can assume each listed role, but not who can give themselves access through IAM or on the host.
@@ -226,11 +235,11 @@ def who(
     from keystead.admin.iam.who_can import find_key_access
 
     options = LookupOptions(data=data, region=region, ca_bundle=ca_bundle, read_as=read_as)
-    raise typer.Exit(print_result(find_key_access(key, options), as_json=as_json))
+    return find_key_access(key, options)
 
 
 @app.command()
-def issue(  # noqa: PLR0913, options of a command
+def issue(
     invocation: typer.Context,
     name: UserArgument,
     *,
@@ -243,13 +252,12 @@ def issue(  # noqa: PLR0913, options of a command
     iam: IamOption = False,
     profile: IamProfileOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Write a profile with a new access key. The user keeps its permissions and its old access key."""
     from keystead.client.access.profiles import issue_profile
 
     store = _open_store(invocation, data, ConnectionOptions(profile, region, None), ca_bundle, iam=iam)
-    raise typer.Exit(print_result(issue_profile(store, name, output), as_json=as_json))
+    return issue_profile(store, name, output)
 
 
 @app.command()
@@ -262,10 +270,9 @@ def retire(
     profile: IamProfileOption = None,
     ca_bundle: CaBundleOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Delete the older of a user's two access keys, or the inactive one."""
     from keystead.client.access.profiles import retire_access_key
 
     store = _open_store(invocation, data, ConnectionOptions(profile, None, None), ca_bundle, iam=iam)
-    raise typer.Exit(print_result(retire_access_key(store, name, TerminalDialog(), confirmed=yes), as_json=as_json))
+    return retire_access_key(store, name, TerminalDialog(), confirmed=yes)

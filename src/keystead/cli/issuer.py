@@ -5,9 +5,9 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import DataOption, JsonOption
+from keystead.cli.options import DataOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
-from keystead.output.printing import print_result
+from keystead.output.result import Result
 
 IssuerNameArgument = Annotated[
     str, typer.Argument(help="Name of the issuer in trust policies: its URL without https://, or a custom name.")
@@ -80,8 +80,7 @@ def put(  # noqa: PLR0913, options of a command
         typer.Option("--yes", help="Do not ask if another provider gets the name, or fetched keys replace a file's."),
     ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Register or replace an issuer, for example with new --keys, and print its ARN for trust policies."""
     from keystead.admin.iam.issuers import IssuerOptions, put_issuer
 
@@ -97,20 +96,20 @@ def put(  # noqa: PLR0913, options of a command
         accepts_access_tokens=accept_access_tokens,
         accepts_unverified_email=accept_unverified_email,
     )
-    raise typer.Exit(print_result(put_issuer(data, name, options, confirmed=yes), as_json=as_json))
+    return put_issuer(data, name, options, confirmed=yes)
 
 
 @app.command()
-def remove(name: IssuerNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def remove(name: IssuerNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """Remove an issuer, and revoke all sessions that were obtained with its tokens."""
     from keystead.admin.iam.issuers import remove_issuer
 
-    raise typer.Exit(print_result(remove_issuer(data, name), as_json=as_json))
+    return remove_issuer(data, name)
 
 
 @app.command("list")
-def list_(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def list_(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """List all issuers."""
     from keystead.admin.iam.issuers import list_issuers
 
-    raise typer.Exit(print_result(list_issuers(data), as_json=as_json))
+    return list_issuers(data)

@@ -6,10 +6,12 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli.connection_options import add_connection_options
-from keystead.cli.options import DataOption, JsonOption
+from keystead.cli.options import DataOption
 from keystead.errors import UsageError
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.printing import TerminalDialog
+from keystead.output.result import Result
 
 _AES_KEY_BITS: Final = (128, 192, 256)
 
@@ -45,13 +47,12 @@ def add_client(
     days: DaysOption = None,
     uses_rsa: RsaOption = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create a user with a client certificate, and print the settings that the client needs."""
     from keystead.admin.kmip.clients import CertificateOptions, register_certificate
 
     options = CertificateOptions(output, certificate, days, uses_rsa)
-    raise typer.Exit(register_certificate(data, name, options, is_renewal=False, as_json=as_json))
+    return register_certificate(data, name, options, is_renewal=False)
 
 
 @app.command()
@@ -63,13 +64,12 @@ def renew(
     days: DaysOption = None,
     uses_rsa: RsaOption = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Give a client another certificate. Its other certificates stay valid until they expire or are revoked."""
     from keystead.admin.kmip.clients import CertificateOptions, register_certificate
 
     options = CertificateOptions(output, certificate, days, uses_rsa)
-    raise typer.Exit(register_certificate(data, name, options, is_renewal=True, as_json=as_json))
+    return register_certificate(data, name, options, is_renewal=True)
 
 
 @app.command()
@@ -79,22 +79,21 @@ def revoke(
     fingerprint: Annotated[str | None, typer.Option(help="SHA-256 fingerprint of the certificate to revoke.")] = None,
     revokes_all: Annotated[bool, typer.Option("--all", help="Revoke all certificates of the client.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Revoke a client's certificate. This also affects open connections. The client's objects are not deleted."""
     from keystead.admin.kmip.clients import revoke_certificates
 
     if revokes_all == (fingerprint is not None):
         raise UsageError("it is unclear which certificates to revoke", "give either --fingerprint or --all")
-    raise typer.Exit(revoke_certificates(data, name, fingerprint, as_json=as_json))
+    return revoke_certificates(data, name, fingerprint)
 
 
 @app.command("list-clients")
-def list_clients(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def list_clients(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """List the clients with their certificates."""
     from keystead.admin.kmip import clients
 
-    raise typer.Exit(clients.list_clients(data, as_json=as_json))
+    return clients.list_clients(data)
 
 
 @app.command("restore-policy")
@@ -103,20 +102,19 @@ def restore_policy(
     *,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before removing a Deny.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Give a client the policy that add-client gave it, in place of its inline policy kmip."""
     from keystead.admin.kmip import clients
 
-    raise typer.Exit(clients.restore_policy(data, name, yes=yes, as_json=as_json))
+    return clients.restore_policy(data, name, yes=yes)
 
 
 @app.command("add-rsa-certificate")
-def add_rsa_certificate(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def add_rsa_certificate(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """Give the KMIP service a second certificate, for clients that cannot use ECDSA, and print it."""
     from keystead.admin.kmip import rsa_certificate
 
-    raise typer.Exit(rsa_certificate.add_rsa_certificate(data, as_json=as_json))
+    return rsa_certificate.add_rsa_certificate(data)
 
 
 @app.command("add-to-kubernetes")
@@ -135,14 +133,13 @@ def add_to_kubernetes(
         list[str] | None,
         typer.Option(metavar="NAME", help="A name of the service outside the cluster. Can be repeated."),
     ] = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Write the Kubernetes objects that add the KMIP service to an installation, and print the next commands."""
     from keystead.admin.kmip import kubernetes
     from keystead.cli.host import parse_kmip_options
 
     parse_kmip_options(None, kmip_tls_name, None, None, is_enabled=True)  # rejects invalid names
-    raise typer.Exit(kubernetes.add_to_kubernetes(objects, output, kmip_tls_name or (), as_json=as_json))
+    return kubernetes.add_to_kubernetes(objects, output, kmip_tls_name or ())
 
 
 @app.command("import")
@@ -173,8 +170,7 @@ def import_objects(  # noqa: PLR0913, options of a command
         list[str] | None, typer.Option("--id", metavar="ID", help="Copy only this object. Can be repeated.")
     ] = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Copy a client's objects from another KMIP server, with their IDs, and compare them. Can be repeated."""
     from keystead.admin.kmip import import_objects as command
     from keystead.admin.kmip.connection import ServerAccess
@@ -186,7 +182,7 @@ def import_objects(  # noqa: PLR0913, options of a command
     new = ServerAccess(
         address=address, authority=authority, certificate=target_certificate or certificate, key=target_key or key
     )
-    raise typer.Exit(command.import_objects(old, new, identifiers or (), as_json=as_json))
+    return command.import_objects(old, new, identifiers or (), TerminalDialog())
 
 
 @app.command("create-key")
@@ -197,11 +193,10 @@ def create_key(
     *,
     bits: Annotated[int, typer.Option(metavar="NUMBER", help="Length of the key: 128, 192 or 256.")] = 256,
     connection: ConnectionOptions,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create a named AES key for a client that does not create its own, such as Ceph, and print its ID."""
     from keystead.admin.kmip.create_key import create_named_key
 
     if bits not in _AES_KEY_BITS:
         raise UsageError(f"{bits} bits is not a valid AES key size", "set --bits to 128, 192 or 256")
-    raise typer.Exit(create_named_key(connection, client, name, bits, as_json=as_json))
+    return create_named_key(connection, client, name, bits)

@@ -76,9 +76,8 @@ def create_local_access_key(
         str, typer.Option(metavar="NAME", help="Also register the key on this host, for user/NAME, root or an ARN.")
     ] = "",
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create an access key whose secret stays on this machine. A KMS key can require requests to be signed with it."""
     from keystead.admin.iam.signer import create_asymmetric_access_key
 
-    raise typer.Exit(create_asymmetric_access_key(register, data, as_json=as_json))
+    return create_asymmetric_access_key(register, data)

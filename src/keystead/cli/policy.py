@@ -6,10 +6,11 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli.access import CaBundleOption, ReadAsOption
-from keystead.cli.options import JsonOption, RegionOption, resolve_data_directory
+from keystead.cli.options import RegionOption, resolve_data_directory
 from keystead.host.arguments import parse_pairs, parse_unique_pairs
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
-from keystead.output.printing import TerminalDialog, print_result
+from keystead.output.printing import TerminalDialog
+from keystead.output.result import Result
 
 PLACEHOLDER_KEY_ARN: Final = "arn:aws:kms:us-east-1:000000000000:key/00000000-0000-4000-8000-000000000000"
 
@@ -75,8 +76,7 @@ def explain(  # noqa: PLR0913, options of a command
     region: RegionOption = None,
     ca_bundle: CaBundleOption = None,
     read_as: ReadAsOption = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Explain why a request would be allowed or denied. Exits with 0 if it is allowed, and 3 if it is denied.
 
     Without a file, run this on the host. It then exits with 6 if the verdict depends on something that is unknown.
@@ -105,4 +105,4 @@ def explain(  # noqa: PLR0913, options of a command
         encryption_context=parse_unique_pairs(encryption_context, "--encryption-context"),
         was_denied=was_denied,
     )
-    raise typer.Exit(print_result(explain_request(options, TerminalDialog()), as_json=as_json))
+    return explain_request(options, TerminalDialog())

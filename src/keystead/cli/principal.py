@@ -7,8 +7,9 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli import issuer
-from keystead.cli.options import DataOption, JsonOption
+from keystead.cli.options import DataOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 from keystead.primitives import presence
 
 DEFAULT_SESSION_SECONDS: Final = 3_600
@@ -75,8 +76,7 @@ def put(  # noqa: PLR0913, options of a command
     ] = DEFAULT_SESSION_SECONDS,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before removing anything.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create a user, role or root user, or replace all of its settings except its access keys.
 
     Asks before it clears a setting that you omit, or removes a Deny or a boundary. The Deny of the job create stays.
@@ -93,7 +93,7 @@ def put(  # noqa: PLR0913, options of a command
         trust=trust,
         max_session_seconds=longest,
     )
-    raise typer.Exit(put_principal(data, name, attachments, as_json=as_json, confirmed=yes))
+    return put_principal(data, name, attachments, confirmed=yes)
 
 
 @app.command()
@@ -129,8 +129,7 @@ def update(  # noqa: PLR0913, options of a command
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before removing a Deny or a boundary.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Change the specified settings of a user, role or root user, and keep all others.
 
     Asks before it removes or replaces a Deny or a boundary. Only --remove-policy removes the Deny of the job create.
@@ -149,7 +148,7 @@ def update(  # noqa: PLR0913, options of a command
         max_session_seconds=longest,
         removed_fields=tuple(remove or ()),
     )
-    raise typer.Exit(update_principal(data, name, options, as_json=as_json, confirmed=yes))
+    return update_principal(data, name, options, confirmed=yes)
 
 
 @app.command("key")
@@ -163,14 +162,13 @@ def create_access_key_for_principal(
         ),
     ] = "",
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create an access key for a user or root user, and print it as export lines. The secret is shown only once."""
     from keystead.admin.iam.principals import add_signer_key, create_access_key
 
     if public:
-        raise typer.Exit(add_signer_key(data, name, public, as_json=as_json))
-    raise typer.Exit(create_access_key(data, name, as_json=as_json))
+        return add_signer_key(data, name, public)
+    return create_access_key(data, name)
 
 
 @app.command("session")
@@ -187,8 +185,7 @@ def create_temporary_credentials(
     policy: PoliciesOption = None,
     tag: TagsOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create a session and print its temporary credentials. Use --json for AWS credential_process."""
     from keystead.admin.iam.principals import PrincipalAttachments, TemporaryCredentialsOptions, create_session
 
@@ -198,7 +195,7 @@ def create_temporary_credentials(
         second_factor=second_factor,
         attachments=PrincipalAttachments(policies=tuple(policy or ()), tags=tuple(tag or ())),
     )
-    raise typer.Exit(create_session(data, name, options, as_json=as_json))
+    return create_session(data, name, options)
 
 
 @app.command()
@@ -219,12 +216,11 @@ def end_sessions(
         ),
     ] = "",
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Revoke temporary credentials on all hosts, including those obtained from them by assuming another role."""
     from keystead.admin.iam import revoke_sessions as revocation
 
-    raise typer.Exit(revocation.revoke_sessions(data, name, before, as_json=as_json))
+    return revocation.revoke_sessions(data, name, before)
 
 
 @app.command()
@@ -232,44 +228,41 @@ def revoke(
     access_key_id: Annotated[list[str], typer.Argument(help="The IDs of long-term access keys.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
-    """Delete access keys."""
-    from keystead.admin.iam.principals import revoke_access_keys
+) -> Result:
+    """Delete access keys, as keystead access revoke does. Every argument is taken for an access key's ID."""
+    from keystead.admin.iam.host_lookup import LookupOptions
+    from keystead.admin.iam.host_store import HostStore
+    from keystead.client.access.key_revocation import revoke_access_keys
 
-    raise typer.Exit(revoke_access_keys(data, access_key_id, as_json=as_json))
+    return revoke_access_keys(HostStore(LookupOptions(data=data, region=None, ca_bundle=None)), access_key_id)
 
 
 @app.command()
-def remove(
-    name: PrincipalNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
-) -> None:
+def remove(name: PrincipalNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """Remove a user, a role or an account's root user, with all access keys and sessions."""
     from keystead.admin.iam.removal import remove_principal
 
-    raise typer.Exit(remove_principal(data, name, as_json=as_json))
+    return remove_principal(data, name)
 
 
 @app.command("list")
-def list_(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def list_(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """List all principals with their access keys, tags and policies."""
     from keystead.admin.iam.principals import list_principals
 
-    raise typer.Exit(list_principals(data, as_json=as_json))
+    return list_principals(data)
 
 
 @app.command()
-def show(
-    name: PrincipalNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
-) -> None:
+def show(name: PrincipalNameArgument, *, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """Show one principal with its access keys, tags and the text of its policies."""
     from keystead.admin.iam.principals import show_principal
 
-    raise typer.Exit(show_principal(data, name, as_json=as_json))
+    return show_principal(data, name)
 
 
 @app.command("check")
-def check_policies(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def check_policies(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """List the parts of policies that can never match a request. The exit status is 6 if there are any.
 
     Also lists statements that allow less because they expect a bucket as the encryption context. These do not affect
@@ -277,7 +270,7 @@ def check_policies(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOp
     """
     from keystead.admin.iam.principals import check_stored_policies
 
-    raise typer.Exit(check_stored_policies(data, as_json=as_json))
+    return check_stored_policies(data)
 
 
 @app.command("replace-keys")
@@ -291,12 +284,11 @@ def replace_encryption_keys(
         bool, typer.Option("--end-sessions", help="Also revoke all sessions, because the old keys may be compromised.")
     ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Replace the keys that encrypt principals, sessions, key stores and bucket records, on all hosts."""
     from keystead.admin.iam.sealing_keys import replace_keys
 
-    raise typer.Exit(replace_keys(data, only or (), end_sessions=end_sessions, as_json=as_json))
+    return replace_keys(data, only or (), end_sessions=end_sessions)
 
 
 @app.command("reinstate")
@@ -312,8 +304,7 @@ def reinstate_principals(
     ] = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before later changes are undone.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Bring back a removed user or role, without its credentials and policies, so that key policies apply again.
 
     With an older data directory, restore all principals, on all hosts. Credentials revoked since then stay revoked.
@@ -324,5 +315,5 @@ def reinstate_principals(
     name = str(source)
     is_name = name.startswith(("arn:", "user/", "role/")) or "/" not in name
     if unique_id is not None or (is_name and not presence.is_dir(source)):
-        raise typer.Exit(reinstate_principal(data, name, unique_id, as_json=as_json))
-    raise typer.Exit(restore_identity_store(data, source, yes=yes, as_json=as_json))
+        return reinstate_principal(data, name, unique_id)
+    return restore_identity_store(data, source, yes=yes)

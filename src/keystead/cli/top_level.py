@@ -88,16 +88,14 @@ def show_version() -> Result:
 
 
 @app.command("env")
-def print_environment(
-    context: typer.Context, *, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False
-) -> None:
+def print_environment(context: typer.Context, *, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """Print the environment variables for AWS clients. Usage: eval "$(keystead env)"."""
     from keystead.admin.environment import show_environment
     from keystead.host.endpoint import is_development_data_directory, require_started_by_this_user
 
     if not is_data_directory_named(context) and is_development_data_directory(data):
         require_started_by_this_user(data)
-    raise typer.Exit(show_environment(data, as_json=as_json))
+    return show_environment(data)
 
 
 @app.command("console")

@@ -17,7 +17,9 @@ from keystead.client.streams import read_file
 from keystead.core.text import decode_text
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.output_file import create_output_file
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.terminal import ExitStatus
+from keystead.output.result import Remark, Result
+from keystead.primitives import presence
 
 _DIRECTORY_MODE: Final = 0o700
 _SECTION_START_PATTERN: Final = re.compile(r"^(?=\[)", re.MULTILINE)
@@ -25,7 +27,7 @@ _COMMENT_PATTERN: Final = re.compile(r"^(?:\[[^]\n]*\])?[ \t]*([#;].*)", re.MULT
 """A line that is a comment, or a comment after a heading."""
 
 
-def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) -> int:
+def import_profile(file: Path, name: str | None, *, force: bool) -> Result:
     """Check that the profile in a file works, install it, and check it again; raises OperatorError."""
     profile = _read_profile(file, name)
     config = aws_files.locate_config_file().resolve()
@@ -34,32 +36,46 @@ def import_profile(file: Path, name: str | None, *, force: bool, as_json: bool) 
         raise errors.UsageError(f"cannot import {file} into itself", "first run: unset AWS_CONFIG_FILE")
     ca_bundle = config.with_name(f"keystead-{profile.name}-ca.pem")
     headings = {profile.name, f"profile {profile.name}", f"services keystead-{profile.name}"}
-    before = {path: aws_files.read_settings(path) for path in (config, credentials)}
-    existing = {_get_heading(section) for text in before.values() for section in _SECTION_START_PATTERN.split(text)}
-    if existing & headings and not force:
+    wanted = {
+        credentials: f"[{profile.name}]\n{profile_file.format_access_key(profile)}",
+        config: profile_file.format_configuration(profile, ca_bundle),
+    }
+    before = {path: aws_files.read_settings(path) for path in wanted}
+    present = {path: _list_settings(text, headings) for path, text in before.items()}
+    outdated = [path for path in wanted if present[path] != _list_settings(wanted[path], headings)]
+    if any(present[path] for path in outdated) and not force:
         raise errors.ForbiddenError(
             f"you already have an AWS profile named {profile.name}",
             "choose another name with --profile, or replace that profile and its access key with --force",
         )
     caller = _identify_caller(profile)
-    if profile.certificates:
-        _replace_file(ca_bundle, profile.certificates)
-    access_key = f"[{profile.name}]\n{profile_file.format_access_key(profile)}"
-    _replace_file(credentials, _replace_sections(before[credentials], headings, access_key))
-    settings = profile_file.format_configuration(profile, ca_bundle)
-    _replace_file(config, _replace_sections(before[config], headings, settings))
+    contents = {path: _replace_sections(before[path], headings, wanted[path]) for path in outdated}
+    if profile.certificates and not (presence.is_file(ca_bundle) and read_file(ca_bundle) == profile.certificates):
+        contents = {ca_bundle: profile.certificates, **contents}
+    for path, content in contents.items():
+        _replace_file(path, content)
     problem = _try_installed_profile(profile.name, caller)
-    if as_json:
-        print_json({"profile": profile.name, "principal": caller.arn, "endpoint": caller.endpoint, "problem": problem})
-    result = f"the profile {profile.name} works: you are {caller.arn} at {caller.endpoint}"
-    if problem:
-        result = f"the profile {profile.name} is imported, but does not work in this shell: {problem}"
-    print_message(
-        result,
-        f"use it with --profile {profile.name} or AWS_PROFILE={profile.name}, and delete the secret file {file}",
+    verdict = f"imported the profile {profile.name}" if contents else f"the profile {profile.name} is already imported"
+    check = (
+        f"but it does not work in this shell: {problem}"
+        if problem
+        else f"and it works: you are {caller.arn} at {caller.endpoint}"
     )
-    warn_of_overrides(profile)
-    return ExitStatus.WAITING if problem else ExitStatus.DONE
+    usage = f"use it with --profile {profile.name} or AWS_PROFILE={profile.name}, and delete the secret file {file}"
+    return Result(
+        report={"profile": profile.name, "principal": caller.arn, "endpoint": caller.endpoint, "problem": problem},
+        changed=bool(contents),
+        lines=[f"{verdict}, {check}"],
+        remarks=[Remark(usage), *warn_of_overrides(profile)],
+        status=ExitStatus.WAITING if problem else ExitStatus.DONE,
+    )
+
+
+def _list_settings(text: str, headings: set[str]) -> list[str]:
+    """Return the lines of these sections of an INI file, without comments and empty lines."""
+    sections = [section for section in _SECTION_START_PATTERN.split(text) if _get_heading(section) in headings]
+    lines = (line.strip() for section in sections for line in section.splitlines())
+    return [line for line in lines if line and not line.startswith(("#", ";"))]
 
 
 def _try_installed_profile(name: str, expected: CallerIdentity) -> str:

@@ -11,7 +11,6 @@ from typing import Final
 from keystead.client import aws_files
 from keystead.client.profile_file import Profile
 from keystead.errors import OperatorError
-from keystead.host.terminal import print_message
 from keystead.output.result import Remark
 
 _ACCESS_KEY_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
@@ -27,15 +26,15 @@ def format_switch_command(profile: Profile, file: Path) -> str:
     return f"unset {' '.join(overrides)}; export {' '.join(exports)}"
 
 
-def warn_of_overrides(profile: Profile) -> None:
+def warn_of_overrides(profile: Profile) -> Iterator[Remark]:
     """Say what would win over ``AWS_PROFILE`` in this shell, and how to remove it."""
     if credentials := _list_credentials():
-        print_message(
+        yield Remark(
             f"warning: the credentials in this shell win over AWS_PROFILE, so you would not act as {profile.name}",
-            f"first run: unset {' '.join(credentials)}",
+            [f"first run: unset {' '.join(credentials)}"],
         )
     if settings := _list_conflicting_settings(profile):
-        print_message("warning: settings in this shell override the profile", f"first run: unset {' '.join(settings)}")
+        yield Remark("warning: settings in this shell override the profile", [f"first run: unset {' '.join(settings)}"])
 
 
 def warn_of_installed_access_key(profile: Profile) -> Iterator[Remark]:

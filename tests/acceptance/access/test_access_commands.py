@@ -82,7 +82,7 @@ def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str
     run(f"encrypt --profile {user} --key other-{key} plain -o other", ExitStatus.REFUSED)
     decrypt = f"decrypt --profile {user} message"
     assert "plans" not in run(decrypt, None)
-    assert "stays valid" in run(f"access grant {user} --key {key} --job decrypt")
+    assert len(run(f"access grant {user} --key {key} --job decrypt").splitlines()) == 1
     wait_until(lambda: "plans" in run(decrypt, None))
     # Other tests grant access that covers every key.
     (listed,) = [entry for entry in json.loads(run(f"access list --key {key} --json")) if user in str(entry)]
@@ -100,7 +100,6 @@ def test_an_imported_profile_does_only_its_job_until_it_is_revoked(run, key: str
 def test_a_new_grant_replaces_only_the_revoked_profile_of_its_user(run, key: str, user: str) -> None:
     grant, file = f"access grant {user} --key {key}", Path(f"{user}.profile")
     run(grant)
-    run(f"{grant} -o {file}", ExitStatus.REFUSED)
     run(f"access revoke {user}")
     revoked = file.read_text()
     for foreign in (revoked.replace("localhost", "keys.example"), revoked.replace(user, "other"), "notes"):
@@ -116,7 +115,7 @@ def test_a_self_signed_certificate_needs_no_option(host, run, key: str) -> None:
     assert json.loads(run("env --json"))["AWS_CA_BUNDLE"] == certificate
     run(f"encrypt --key {key} plain -o message")  # as the root user of the data directory
     assert "keystead help production" in run(f"status --data {service.data}")
-    assert "# From nothing to production" in run("help production")
+    assert "From nothing to production" in run("help production")
 
 
 def test_a_grant_that_fails_changes_nothing(run, key: str, user: str) -> None:
@@ -211,6 +210,8 @@ def test_credentials_are_replaced_as_advised(run, key: str, user: str) -> None:
 @pytest.mark.parametrize("options", ["", "--key {}"])
 def test_a_grant_that_writes_a_new_profile_keeps_the_jobs(run, key: str, user: str, options: str) -> None:
     run(f"access grant {user} --key {key} --job encrypt")
+    (access_key,) = json.loads(run(f"principal show {user} --json"))["access_keys"]
+    run(f"access revoke {access_key}")
     run(f"access grant {user} -o new {options.format(key)}")
     assert [entry["jobs"] for entry in json.loads(run(f"access list {user} --json"))] == [["encrypt"]]
 
@@ -341,7 +342,9 @@ def test_a_new_profile_has_the_region_of_the_users_keys(run, tmp_path: Path) -> 
         assert "user/web" in run(f"access who {arn} {data}")
         run("access import web.profile")
     used, _ = json.loads(run(f"principal show web --json {data}"))["access_key_usage"]
-    assert "may still be in use" in run(f"principal revoke {used['id']} {data}")
+    verdict, warning = run(f"access revoke {used['id']} {data}").splitlines()
+    assert verdict.startswith(f"revoked {used['id']} of ")
+    assert "a use was recorded" in warning
     assert "could not check" in run(f"access issue web {data}")
     assert "could not read the key" in run(f"access revoke web {data}")
 

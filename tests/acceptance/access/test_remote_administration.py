@@ -126,7 +126,7 @@ def test_a_profile_works_and_the_trail_names_the_administrator(run, name, become
     assert "whether every host has the change" not in printed
     run(printed.partition("to end them, run on the host: keystead ")[2].splitlines()[0])
     run(f"access grant {name} --key {name} --iam")  # replaces the revoked profile
-    advice = run(f"access grant {name} --key {name} --iam").partition("run: keystead ")[2].splitlines()[0]
+    advice = run(f"access grant {name} --key {name} --iam -o moved").partition("run: keystead ")[2].splitlines()[0]
     assert "--iam" in advice
     run(advice)
 
@@ -245,8 +245,8 @@ def test_a_grant_says_that_the_key_policy_blocks_it(run, name, kms, way):
     managing = {"Action": ["kms:Describe*", "kms:Get*", "kms:List*", "kms:Put*"], "Resource": "*"}
     policy = build_policy({"Effect": "Allow", "Principal": {"AWS": "000000000000"}, **managing})
     key = kms.request("CreateKey", Policy=policy)["KeyMetadata"]["Arn"]
-    verdict, cause, *_ = run(f"access grant user/{name} --key {key} {way}", ExitStatus.WAITING).splitlines()
-    assert "will not work" in verdict
+    _, warning, cause, *_ = run(f"access grant user/{name} --key {key} {way}", ExitStatus.WAITING).splitlines()
+    assert "will not work" in warning
     assert "Decrypt, Encrypt, GenerateDataKey: no key policy or grant allows it" in cause
 
 

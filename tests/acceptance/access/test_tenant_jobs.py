@@ -60,7 +60,7 @@ def test_a_revoked_policy_is_quoted_so_that_it_can_be_given_again(run, tmp_path)
     policy = {"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "kms:CreateKey", "Resource": "*"}]}
     (tmp_path / "creates.json").write_text(json.dumps(policy, indent=2))
     assert run("principal put user/by-hand --policy creates.json").returncode == ExitStatus.DONE
-    revoked = run("access revoke by-hand").stderr
+    revoked = run("access revoke by-hand").stdout
     assert json.JSONDecoder().raw_decode(revoked, revoked.index("{"))[0] == policy
 
 

@@ -180,7 +180,8 @@ def test_a_granted_profile_arrives_and_works(
     files = (str(tmp_path / "plain"), "--output", str(tmp_path / "sealed"))
     result = run_keystead_command("encrypt", *files, "--key", "payroll", "--profile", "app")
     assert result.returncode == 0, result.stderr
-    again = namespace.run("access", "grant", "app", "--job", "view", cwd=tmp_path)
+    again = namespace.run("access", "grant", "app", "--job", "view", "--output", "moved", cwd=tmp_path)
+    assert not (tmp_path / "moved").exists()
     assert "run: keystead --namespace kms access issue app" in again.stderr
 
 

@@ -171,7 +171,7 @@ def show_that_rotations_are_not_enough(host: Host, copy: KeptCopy, stolen: dict[
     commands = re.findall(r"(?m)^ {6}(\S.*)", host.run(f"status --exposed-at {host.exposed_at}").stdout)
     assert len(commands) <= 15, commands
     assert sum("host replace-keys" in command for command in commands) == 1
-    assert any(re.fullmatch(r"keystead principal revoke AKIA\w+ AKIA\w+", command) for command in commands)
+    assert any(re.fullmatch(r"keystead access revoke AKIA\w+ AKIA\w+", command) for command in commands)
 
 
 def follow_procedure(host: Host, old_key_id: str) -> None:

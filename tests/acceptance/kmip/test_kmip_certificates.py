@@ -20,6 +20,7 @@ from tests.acceptance.kmip_probes import (
 from tests.acceptance.kmip_setup import KMIP_OPTIONS, add_client
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import read_status_json, run_keystead_command, running_keystead
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 
@@ -74,11 +75,12 @@ def test_a_client_with_only_rsa_gets_a_second_certificate_and_all_others_keep_th
     assert read_server_key_type(pinned, "ECDHE-RSA-AES256-GCM-SHA384") is None
     log = kmip_service.data / "logs" / "kmip.log"
     wait_until(lambda: "keystead kmip add-rsa-certificate" in log.read_text())
-    printed = [run_keystead_command("kmip", "add-rsa-certificate", "--data", str(kmip_service.data)) for _ in range(2)]
-    assert printed[0].stdout == printed[1].stdout
+    added, _ = run_twice(run_keystead_command, "kmip add-rsa-certificate", "--data", kmip_service.data)
+    printed = run_keystead_command("kmip", "add-rsa-certificate", "--data", str(kmip_service.data)).stdout
+    assert printed == added["certificate"]
     appliance = add_client(kmip_service, "appliance", tmp_path / "appliance", "--rsa")
     assert has_rsa_key(appliance.certificate.read_bytes())
-    assert appliance.authority.read_text() == pinned.authority.read_text() + printed[0].stdout
+    assert appliance.authority.read_text() == pinned.authority.read_text() + printed
     for ciphers in ("ECDHE-RSA-AES256-GCM-SHA384", "AES256-SHA256"):
         assert read_server_key_type(appliance, ciphers) == "RSA"
     for ciphers in (None, "ECDHE-RSA-AES256-GCM-SHA384:ECDHE-ECDSA-AES128-SHA256"):
@@ -136,3 +138,9 @@ def query_index(data, client):
             return await kmip_index.count_objects(database, client)
 
     return asyncio.run(count())
+
+
+def test_a_named_key_is_created_once(kmip_service, tmp_path):
+    add_client(kmip_service, "Twice", tmp_path / "client")
+    first, second = run_twice(run_keystead_command, "kmip create-key", "Twice", "photos", "--data", kmip_service.data)
+    assert first["key_id"] == second["key_id"]

@@ -15,6 +15,7 @@ from tests.acceptance.service import REPOSITORY, run_keystead_command
 from tests.acceptance.service_processes import find_free_port
 from tests.cluster.control_plane import run_background_process
 from tests.kmip_messages import make_attribute
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
 MASK = make_attribute("Cryptographic Usage Mask", 12)
@@ -36,7 +37,9 @@ def test_objects_move_with_their_ids_and_what_cannot_move_is_listed(kmip_service
             source.apply(Operation.ACTIVATE, key)
         source.call(kmip.make_revoke_item(keys[1], code=2))
         before = {key: (source.get(key), source.get_attributes(key)) for key in keys}
-        assert run_import(kmip_service, old, "--id", keys[0]).returncode == 0
+        run_twice(
+            lambda _kmip, _import, *options: run_import(kmip_service, old, *options), "kmip import", "--id", keys[0]
+        )
         resumed = run_import(kmip_service, old)
         assert (resumed.returncode, resumed.stdout.split(",")[0]) == (0, "3 copied and compared"), resumed
         assert {key: (source.get(key), source.get_attributes(key)) for key in keys} == before
@@ -47,7 +50,7 @@ def test_objects_move_with_their_ids_and_what_cannot_move_is_listed(kmip_service
         fields = ttlv.build_enumeration_item(Tag.OBJECT_TYPE, 8), ttlv.build_structure_item(Tag.TEMPLATE_ATTRIBUTE)
         unsupported = source.store(kmip.make_batch_item(Operation.REGISTER, *fields, opaque))
         partial = run_import(kmip_service, old, "--json")
-        outcomes = {report["id"]: report["outcome"] for report in json.loads(partial.stdout)}
+        outcomes = {report["id"]: report["outcome"] for report in json.loads(partial.stdout)["objects"]}
         assert (partial.returncode, outcomes) == (6, dict.fromkeys(keys, "present") | {unsupported: "failed"})
         assert run_import(kmip_service, old._replace(authority=new.authority)).returncode == 4
     with KmipClient(new) as client:

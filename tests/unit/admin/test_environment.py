@@ -9,6 +9,7 @@ import pytest
 
 from keystead.admin.environment import show_environment
 from keystead.host.endpoint import Endpoint, write_endpoint_file
+from keystead.output.printing import print_result
 from tests.certificates import create_localhost_certificate
 from tests.private_authority import issue, serve_https
 
@@ -28,7 +29,7 @@ def certificate_and_key(tmp_path, monkeypatch, trusted):
 @pytest.mark.parametrize("trusted", [("other", "keystead"), ("other",)])
 def test_the_bundle_is_kept_and_searched_for_a_self_signed_certificate(tmp_path, certificate_and_key, trusted, capsys):
     write_endpoint_file(tmp_path, Endpoint("https://localhost:1", "us-east-1", ca_bundle=str(certificate_and_key[0])))
-    show_environment(tmp_path, as_json=True)
+    print_result(show_environment(tmp_path), as_json=True)
     printed = capsys.readouterr()
     assert json.loads(printed.out)["AWS_CA_BUNDLE"] == str(tmp_path / "bundle")
     assert ("does not trust" in printed.err) == ("keystead" not in trusted)
@@ -42,7 +43,7 @@ def test_any_other_certificate_is_tried_with_a_handshake(tmp_path, certificate_a
         listener.settimeout(30)
         pool.submit(lambda: context.wrap_socket(listener.accept()[0], server_side=True).close())
         write_endpoint_file(tmp_path, Endpoint(f"https://127.0.0.1:{listener.getsockname()[1]}", "us-east-1"))
-        show_environment(tmp_path, as_json=False)
+        print_result(show_environment(tmp_path), as_json=False)
     assert ("does not trust" in capsys.readouterr().err) == ("keystead" not in trusted)
 
 
@@ -52,5 +53,5 @@ def test_no_warning_is_given_for_an_authority_that_aws_clients_accept(tmp_path, 
     (tmp_path / "bundle").write_text(root.pem)
     with serve_https(root, tmp_path) as (port, _):
         write_endpoint_file(tmp_path, Endpoint(f"https://localhost:{port}", "us-east-1"))
-        show_environment(tmp_path, as_json=True)
+        print_result(show_environment(tmp_path), as_json=True)
     assert "does not trust" not in capsys.readouterr().err

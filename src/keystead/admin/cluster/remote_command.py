@@ -11,6 +11,7 @@ from keystead.admin.cluster.endpoints import Server, read_servers
 from keystead.admin.cluster.kubectl import Cluster
 from keystead.admin.cluster.pipe import Line, Message, Pipe
 from keystead.admin.domain.files import read_document
+from keystead.client.access.unfinished_profile import mark_unfinished
 from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError
 from keystead.host import service_names, terminal
@@ -80,10 +81,14 @@ def run_in_pod(
     pod = cluster.find_pod(role)
     servers = read_servers(cluster) if role == service_names.AUTHENTICATION_SERVICE else {}
     request = CommandRequest(cluster, [*arguments], [*paths], str(Path.cwd()), files, sys.stdin.isatty(), servers)
-    with cluster.connect(pod.name, role) as pipe:
-        pipe.send(request)
-        result = _follow_command(cluster, pipe, take_line or terminal.print_lines)
-    save_files(result.files, output_path)
+    with ExitStack() as stack:
+        # The pod's own note would be lost with the connection.
+        if output_path and [*arguments[:2]] == ["access", "grant"] and str(output_path) not in files:
+            stack.enter_context(mark_unfinished(output_path, overwrite=False))
+        with cluster.connect(pod.name, role) as pipe:
+            pipe.send(request)
+            result = _follow_command(cluster, pipe, take_line or terminal.print_lines)
+        save_files(result.files, output_path)
     return result.status
 
 

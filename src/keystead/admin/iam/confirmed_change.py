@@ -49,7 +49,7 @@ def replace_principal(
             identities = principals.put_identity(stored.identities, planned.after)
             lifted = list_lifted_limits(stored, replace(stored, identities=identities))
             if yes or accepted.issuperset((*lifted, *planned.cleared)):
-                credentials.replace_identities(identities)
+                change.save(credentials, identities=identities)
                 return planned._replace(after=principals.find_identity(identities, planned.after.arn)), stored
         # Revocations need the lock, so it is released while the user answers. The next round checks for further losses.
         confirm_losses(

@@ -1,16 +1,19 @@
 """Lets the access commands read and write the identity store of this host."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
+from keystead.admin.iam import evidence
 from keystead.admin.iam.host_lookup import HostKeyLookup, LookupOptions, read_endpoint
 from keystead.admin.iam.principals import IdentityChange, read_access_key_usage, read_identity_store
 from keystead.admin.iam.profile_trust import collect_certificates
 from keystead.admin.iam.stored_policies import PolicySearch, is_mentioned
 from keystead.client.access.access_key_usage import AccessKeyUsage
+from keystead.client.access.key_revocation import ACCESS_KEY_ID_PATTERN
 from keystead.client.access.key_search import search_through_front_end
-from keystead.client.access.store import Change, KeySearch, Outcome, Part
+from keystead.client.access.store import Change, KeyDeletion, KeySearch, Outcome, Part
 from keystead.client.profile_file import Profile
 from keystead.core.access.administrators import list_unique_ids
 from keystead.core.access.callers import CallerDirectory
@@ -20,10 +23,12 @@ from keystead.core.identities.access_jobs import omit_naming_statement
 from keystead.core.identities.key_history import list_access_keys
 from keystead.core.identities.managed_policies import index_default_versions
 from keystead.core.identities.principals import AccessKey, Identities, Identity, LongTermKey
+from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS
 from keystead.core.keys.attachments import KeyGrant
 from keystead.core.operations.access.grant_index import to_policy_grant
-from keystead.errors import NotFoundError, OperatorError
-from keystead.host.advice import get_cluster_options
+from keystead.errors import ForbiddenError, NotFoundError, OperatorError
+from keystead.host.advice import format_command, get_cluster_options
+from keystead.host.endpoint import read_credentials
 from keystead.host.system import HostClock
 from keystead.output.coverage import Unread
 from keystead.primitives.randomness import SystemRandomness
@@ -116,6 +121,44 @@ class HostStore:
         """Return whether no principal has the profile's access key."""
         return all(key.id != profile.access_key_id for identity in self.read_identities(None) for key in identity.keys)
 
+    def find_removed_principal(self, name: str) -> Identity | None:
+        """Search this host's audit trail."""
+        return evidence.find_removed_principal(self._data, read_identity_store(self._data), name)
+
+    def may_be_access_key(self, word: str) -> bool:
+        """Search all accounts. A trial's root user can have an access key with any ID."""
+        if any(key.id == word for identity in self.read_identities(None) for key in identity.keys):
+            return True
+        return ACCESS_KEY_ID_PATTERN.fullmatch(word) is not None and self._has_existed(word)
+
+    def _has_existed(self, key_id: str) -> bool:
+        return evidence.has_had_item(self._data, read_identity_store(self._data), None, "keys", key_id)
+
+    def delete_access_keys(self, key_ids: Sequence[str]) -> KeyDeletion:
+        """Delete access keys of any account, in one change."""
+        usage = read_access_key_usage(self._data)
+        known = {key.id for identity in self.read_identities(None) for key in identity.keys}
+        known |= {key_id for key_id in key_ids if key_id not in known and self._has_existed(key_id)}
+        change = IdentityChange(self._data, "revoke")
+        with change.lock() as credentials:
+            identities = credentials.identities
+            found = {key: identity.arn for identity in identities for key in identity.keys if key.id in key_ids}
+            owners = {key.id: arn for key, arn in found.items()}
+            for key_id in key_ids:
+                if key_id in owners:
+                    identities = principals.remove_access_key(identities, key_id)
+                elif key_id not in known:
+                    problem = f"nothing was revoked, because there is no access key {key_id}"
+                    raise evidence.build_unknown_error(problem, "principal", "list")
+            if (root := read_credentials(self._data)) is not None and root.access_key_id in owners:
+                raise ForbiddenError(
+                    f"this access key is still in use: clients get it from {format_command('env')}",
+                    "first create a new access key for the root user by running "
+                    f"{format_command('principal', 'key', 'root')}",
+                )
+            change.save(credentials, identities=identities)
+        return KeyDeletion(owners, usage.list_warnings(found), self.name_installation(), change.status)
+
     def apply(self, change: Change) -> Outcome:
         """Decide and write while the store is locked."""
         stored = IdentityChange(self._data, change.event)
@@ -126,6 +169,8 @@ class HostStore:
                 identities = principals.put_identity(identities, Identity(change.arn, unique_id, created=now))
             before = principals.find_identity(identities, change.arn)
             after = change.decide(before)
+            if after.inline_policies == before.inline_policies:  # in any order
+                after = replace(after, policies=before.policies, policy_names=before.policy_names)
             identities = principals.put_identity(identities, after)
             for deleted in set(before.keys) - set(after.keys):
                 identities = principals.remove_access_key(identities, deleted.id)
@@ -135,14 +180,25 @@ class HostStore:
             if change.adds_access_key:
                 key = generate_access_key("AKIA", SystemRandomness())
                 identities = principals.add_access_key(identities, change.arn, key, now)
-            credentials.replace_identities(identities)
+            stored.save(credentials, identities=identities)
+            cutoffs = [entry.before for entry in credentials.current.ended if entry.name == before.unique_id]
             ends_sessions = change.ends_sessions and credentials.has_rotatable_keys
-            if ends_sessions:
+            if ends_sessions:  # also if none is recorded, because the audit trail may be incomplete
                 now = HostClock().now()
                 credentials.revoke_sessions(before.unique_id, now, now)
-        return Outcome(before, key, self._name_installation(), ends_sessions, status=stored.status)
+        since = max([now - MAX_SESSION_DURATION_MS, *cutoffs])
+        has_changed = stored.has_changed or (ends_sessions and self._has_new_session(before.arn, since))
+        installation = self.name_installation()
+        return Outcome(before, key, installation, ends_sessions, status=stored.status, has_changed=has_changed)
 
-    def _name_installation(self) -> str:
+    def _has_new_session(self, arn: str, since: int) -> bool:
+        with suppress(OperatorError):  # must not look like a failed revocation
+            changes = evidence.read_recorded_changes(self._data, since)
+            return any(resource == arn and "accessKeyId" in details for resource, details in changes)
+        return True
+
+    def name_installation(self) -> str:
+        """Return the namespace, or the data directory with its URL."""
         if options := get_cluster_options():
             _, namespace, *context = options
             return f"the namespace {namespace}" + (f" of the context {context[-1]}" if context else "")

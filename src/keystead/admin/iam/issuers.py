@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.admin.iam import evidence
 from keystead.admin.iam.principals import (
     IdentityChange,
     describe_json_error,
@@ -125,7 +126,7 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, confirmed: bool
         is_new = before is None or before.url != issuer.url
         ended = add_revocation(stored.ended, f"{name}|", now, now) if is_new else stored.ended
         changed = replace(stored, issuers=issuers.put_issuer(stored.issuers, issuer), ended=ended)
-        credentials.save_new_version(changed)
+        change.save(credentials, issuers=changed.issuers, ended=ended)
         account = stored.identities[0].account
     remarks = [Remark(f"warning: {options.keys}: skipped {key}") for key in skipped]
     remarks += _warn_of_risky_settings(issuer)
@@ -134,9 +135,12 @@ def put_issuer(data: Path, name: str, options: IssuerOptions, *, confirmed: bool
         remarks += describe_next_fetch(issuer, changed.issuers, _read_authentication_metrics(data))
     if before is not None:
         remarks += _report_settings(before, requested, issuer)
+    verdict = f"{'updated' if before else 'registered'} the issuer {name}"
     has_ended_sessions = is_new and before is not None
     return Result(
         report=_build_report(issuer, account, ()),
+        changed=change.has_changed,
+        headlines=[Remark(verdict if change.has_changed else f"the issuer {name} already has these settings")],
         lines=[issuer.format_arn(account)],
         remarks=remarks,
         status=change.status if has_ended_sessions else ExitStatus.DONE,
@@ -277,13 +281,19 @@ def describe_next_fetch(
 
 def remove_issuer(data: Path, name: str) -> Result:
     """Remove an issuer, which invalidates the sessions obtained with its tokens."""
+    stored = read_identity_store(data)
+    is_known = any(issuer.name == name for issuer in stored.issuers) or evidence.has_had_issuer(data, stored, name)
     change = IdentityChange(data, "issuer-remove")
     with change.lock() as credentials:
         stored = credentials.current
-        changed = replace(stored, issuers=issuers.remove_issuer(stored.issuers, name))
-        credentials.save_new_version(changed)
+        if any(issuer.name == name for issuer in stored.issuers):
+            change.save(credentials, issuers=issuers.remove_issuer(stored.issuers, name))
+        elif not is_known:
+            raise evidence.build_unknown_error(f"there is no issuer {name}", "principal", "issuer", "list")
+        remarks = list(_warn_about_affected_roles(stored, credentials.current))
+    verdict = f"removed the issuer {name}" if change.has_changed else f"the issuer {name} is already removed"
     return Result(
-        report={"removed": name}, remarks=list(_warn_about_affected_roles(stored, changed)), status=change.status
+        report={"removed": name}, changed=change.has_changed, lines=[verdict], remarks=remarks, status=change.status
     )
 
 

@@ -2,7 +2,7 @@
 
 import json
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -20,7 +20,7 @@ from keystead.admin.iam.policy_review import (
     describe_misplaced_claims,
     find_policy_problems,
 )
-from keystead.client.access.access_key_usage import AccessKeyReport, AccessKeyUsage, warn_of_keys_in_use
+from keystead.client.access.access_key_usage import AccessKeyReport, AccessKeyUsage
 from keystead.client.streams import read_file
 from keystead.core.identities import principals
 from keystead.core.identities.issuers import Issuers
@@ -39,10 +39,10 @@ from keystead.host import data_directory, endpoint, safe_paths, service_names, s
 from keystead.host.advice import build_missing_installation_error, complete_commands
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.service_user import act_as_owner
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.credentials import ProcessCredentials, print_credentials
-from keystead.output.formatting import create_table, format_command, format_multiline_cell
-from keystead.output.printing import create_console, print_fields
+from keystead.host.terminal import ExitStatus, print_message
+from keystead.output.credentials import ProcessCredentials, format_credentials
+from keystead.output.formatting import format_command
+from keystead.output.result import Fields, Remark, Result, Table
 from keystead.persistence.engines.engine import is_postgresql_url
 from keystead.persistence.stores.sealed_file import format_sealed_file_name
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
@@ -155,8 +155,9 @@ class IdentityReport(msgspec.Struct, frozen=True):
     """Only in the output of ``list`` and ``show``."""
 
 
-def create_access_key(data: Path, name: str, *, as_json: bool) -> int:
-    """Create an access key, and print its secret, which cannot be shown again."""
+def create_access_key(data: Path, name: str) -> Result:
+    """Create an access key, and return its secret, which cannot be shown again."""
+    remarks = []
     with lock_identity_store(data, "key") as credentials:
         arn, key = principals.expand_to_arn(credentials.identities, name), credentials.generate_access_key("AKIA")
         now = system.HostClock().now()
@@ -170,61 +171,36 @@ def create_access_key(data: Path, name: str, *, as_json: bool) -> int:
                 ],
             ):
                 endpoint.write_credentials(directory, endpoint.RootCredentials(key.id, key.secret.decode()))
-            print_message(f"{format_command('env')} now prints this key")
-    return _print_key(key, as_json=as_json)
+            remarks.append(Remark(f"{format_command('env')} now prints this key"))
+    return replace(_describe_credentials(f"created the access key {key.id} for {arn}", key), remarks=remarks)
 
 
-def register_signer_key(data: Path, name: str, public_key_text: str) -> str:
+def add_signer_key(data: Path, name: str, public_key_text: str) -> Result:
     """Register an access key by its public key, without the secret, and return its ID; raises OperatorError."""
-    access_key_id, public = parse_signer_public_key(public_key_text)
-    with lock_identity_store(data, "key") as credentials:
-        arn, key = principals.expand_to_arn(credentials.identities, name), principals.AccessKey(access_key_id, b"")
-        stored, now = credentials.current, system.HostClock().now()
-        identities = principals.add_access_key(stored.identities, arn, key, now, public)
-        # The owner chooses the ID of such a key, so the same key may have been registered and revoked before. Its old
-        # sessions must stay revoked.
-        ended = revoke_old_sessions_on_reactivation(stored.ended, stored.identities, identities, now)
-        credentials.save_new_version(replace(stored, identities=identities, ended=ended))
-    return access_key_id
-
-
-def add_signer_key(data: Path, name: str, public_key_text: str, *, as_json: bool) -> int:
-    """Register an access key by its public key, without the secret, and print its ID."""
-    registered = register_signer_key(data, name, public_key_text)
-    if as_json:
-        print_json({"registered": registered})
-    else:
-        print_lines(registered)
-    return ExitStatus.DONE
-
-
-def revoke_access_keys(data: Path, key_ids: Sequence[str], *, as_json: bool) -> int:
-    """Delete access keys, either all or none."""
-    usage = read_access_key_usage(data)
-    change = IdentityChange(data, "revoke")
+    key_id, public = parse_signer_public_key(public_key_text)
+    change = IdentityChange(data, "key")
     with change.lock() as credentials:
-        deleted = [key for identity in credentials.identities for key in identity.keys if key.id in key_ids]
-        remaining = credentials.identities
-        for key_id in dict.fromkeys(key_ids):
-            remaining = principals.remove_access_key(remaining, key_id)
-        root_credentials = endpoint.read_credentials(data)
-        if root_credentials is not None and root_credentials.access_key_id in key_ids:
-            raise errors.ForbiddenError(
-                f"this access key is still in use: clients get it from {format_command('env')}",
-                f"first create a new access key for the root user by running "
-                f"{format_command('principal', 'key', 'root')}",
+        stored, now = credentials.current, system.HostClock().now()
+        owner = principals.find_identity(stored.identities, name)
+        if not any((key.id, key.public, key.active) == (key_id, public, True) for key in owner.keys):
+            identities = principals.add_access_key(
+                stored.identities, owner.arn, principals.AccessKey(key_id, b""), now, public
             )
-        credentials.replace_identities(remaining)
-    warn_of_keys_in_use(usage, deleted)
-    if as_json:
-        print_json({"revoked": key_ids if len(key_ids) > 1 else key_ids[0]})
-    return change.status
+            # The owner chooses the ID of such a key, so the same key may have been registered and revoked before. Its
+            # old sessions must stay revoked.
+            ended = revoke_old_sessions_on_reactivation(stored.ended, stored.identities, identities, now)
+            change.save(credentials, identities=identities, ended=ended)
+    verdict = f"registered {key_id} for {owner.arn}" if change.has_changed else f"{owner.arn} already has {key_id}"
+    return Result(
+        report={"registered": key_id}, changed=change.has_changed, headlines=[Remark(verdict)], lines=[key_id]
+    )
 
 
-def create_session(data: Path, name: str, options: TemporaryCredentialsOptions, *, as_json: bool) -> int:
-    """Create a session and print its temporary credentials."""
+def create_session(data: Path, name: str, options: TemporaryCredentialsOptions) -> Result:
+    """Create a session and return its temporary credentials."""
     session, token = issue_session(data, name, options)
-    return _print_key(session.key, token, format_iso_time(session.expires), as_json=as_json)
+    expires = format_iso_time(session.expires)
+    return _describe_credentials(f"created a session of {session.arn} until {expires}", session.key, token, expires)
 
 
 def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -> tuple[StsSession, str]:
@@ -233,7 +209,8 @@ def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -
     with open_store_directory(data) as disk:
         credentials = open_identity_store(disk)
     identity, now = principals.find_identity(credentials.identities, name), system.HostClock().now()
-    warn_of_misplaced_claims(identity.arn, policies, credentials.current.issuers)
+    for warning in warn_of_misplaced_claims(identity.arn, policies, credentials.current.issuers):
+        print_message(warning.text)
     session = StsSession(
         key=credentials.generate_access_key("ASIA"),
         arn=identity.arn,
@@ -255,50 +232,42 @@ def issue_session(data: Path, name: str, options: TemporaryCredentialsOptions) -
     return session, credentials.create_session_token(session)
 
 
-def list_principals(data: Path, *, as_json: bool) -> int:
-    """Print all principals."""
+def list_principals(data: Path) -> Result:
+    """Return all principals."""
     identities = read_identity_store(data).identities
     usage = read_access_key_usage(data)
-    if as_json:
-        print_json([_build_report(identity, usage) for identity in identities])
-        return ExitStatus.DONE
-    table = create_table("principal", "access keys", "tags", "policies", "default key")
+    rows: list[list[str | list[str]]] = []
     for identity in identities:
-        keys = format_multiline_cell(usage.describe(key) for key in identity.keys)
-        tags = format_multiline_cell(f"{key}={value}" for key, value in identity.tags.items())
+        keys = [usage.describe(key) for key in identity.keys]
+        tags = [f"{key}={value}" for key, value in identity.tags.items()]
         count = len(identity.policies) + len(identity.managed)
         bounded = " in a boundary" if identity.boundary else ""
         name = identity.arn.removeprefix(f"arn:aws:iam::{identities[0].account}:")  # as other commands accept it
-        table.add_row(name, keys, tags, f"{count or ''}{bounded}", identity.default_key)
-    create_console().print(table)
-    return ExitStatus.DONE
+        rows.append([name, keys, tags, f"{count or ''}{bounded}", identity.default_key])
+    table = Table(("principal", "access keys", "tags", "policies", "default key"), rows)
+    return Result(report=[_build_report(identity, usage) for identity in identities], lines=[table])
 
 
-def show_principal(data: Path, name: str, *, as_json: bool) -> int:
-    """Print everything about one principal except its secrets."""
+def show_principal(data: Path, name: str) -> Result:
+    """Return everything about one principal except its secrets."""
     identity = principals.find_identity(read_identity_store(data).identities, name)
     usage = read_access_key_usage(data)
     report = _build_report(identity, usage)
-    if as_json:
-        print_json(report)
-        return ExitStatus.DONE
-    print_fields(
-        {
-            "ARN": [report.arn],
-            "unique ID": [report.unique_id],
-            "description": [report.description],
-            "created": [report.created],
-            "access keys": [usage.describe(key) for key in identity.keys],
-            "tags": [f"{key}={value}" for key, value in report.tags.items()],
-            "default key": [report.default_key],
-            **{f"policy {title}": _indent_policy(text) for title, text in identity.inline_policies.items()},
-            "managed policies": report.managed_policies,
-            "boundary": _indent_policy(report.boundary),
-            "trust policy": _indent_policy(report.trust),
-            "longest session": [f"{report.longest} s"] if ":role/" in report.arn else [],
-        }
-    )
-    return ExitStatus.DONE
+    fields = {
+        "ARN": [report.arn],
+        "unique ID": [report.unique_id],
+        "description": [report.description],
+        "created": [report.created],
+        "access keys": [usage.describe(key) for key in identity.keys],
+        "tags": [f"{key}={value}" for key, value in report.tags.items()],
+        "default key": [report.default_key],
+        **{f"policy {title}": _indent_policy(text) for title, text in identity.inline_policies.items()},
+        "managed policies": report.managed_policies,
+        "boundary": _indent_policy(report.boundary),
+        "trust policy": _indent_policy(report.trust),
+        "longest session": [f"{report.longest} s"] if ":role/" in report.arn else [],
+    }
+    return Result(report=report, lines=[Fields(fields)])
 
 
 def _indent_policy(text: str) -> list[str]:
@@ -306,8 +275,8 @@ def _indent_policy(text: str) -> list[str]:
     return msgspec.json.format(text).split("\n") if text.startswith("{") else [text]
 
 
-def check_stored_policies(data: Path, *, as_json: bool) -> int:
-    """Print warnings about the stored policies, and return the exit status: 6 (``WAITING``) if there are any.
+def check_stored_policies(data: Path) -> Result:
+    """Return warnings about the stored policies, with the exit status 6 (``WAITING``) if there are any.
 
     A bucket's ARN as the encryption context is listed, but does not count where it only narrows access.
     """
@@ -324,15 +293,16 @@ def check_stored_policies(data: Path, *, as_json: bool) -> int:
         has_problems = has_problems or not harmless.issuperset(problems)
         if problems:
             findings[arn] = list(dict.fromkeys(problems))
-    if as_json:
-        print_json(findings)
-    else:
-        print_lines(*[f"{arn}: {line}" for arn, lines in findings.items() for line in lines])
-    print_message(
+    headline = Remark(
         f"checked the policies of {len(stored.identities)} principals, and {len(stored.policies)} managed policies",
-        "not checked: key policies, bucket policies, and versions of managed policies other than the default",
+        ["not checked: key policies, bucket policies, and versions of managed policies other than the default"],
     )
-    return ExitStatus.WAITING if has_problems else ExitStatus.DONE
+    return Result(
+        report=findings,
+        headlines=[headline],
+        lines=[f"{arn}: {line}" for arn, lines in findings.items() for line in lines],
+        status=ExitStatus.WAITING if has_problems else ExitStatus.DONE,
+    )
 
 
 def find_trust_problems(identity: principals.Identity, issuers: Issuers) -> list[str]:
@@ -343,10 +313,9 @@ def find_trust_problems(identity: principals.Identity, issuers: Issuers) -> list
     return list(map(complete_commands, problems))
 
 
-def warn_of_misplaced_claims(arn: str, policies: Iterable[str], issuers: Issuers) -> None:
+def warn_of_misplaced_claims(arn: str, policies: Iterable[str], issuers: Issuers) -> list[Remark]:
     """Warn if these identity policies, boundaries or session policies depend on a claim of one of these issuers."""
-    for problem in list_misplaced_claims(policies, issuers):
-        print_message(f"warning: {arn}: {problem}")
+    return [Remark(f"warning: {arn}: {problem}") for problem in list_misplaced_claims(policies, issuers)]
 
 
 def list_misplaced_claims(policies: Iterable[str], issuers: Issuers) -> Iterator[str]:
@@ -395,6 +364,14 @@ class IdentityChange:
         self._subcommand = subcommand
         self.status = ExitStatus.DONE
         """The exit status of a revocation: ``WAITING`` if another host has not confirmed the change."""
+        self.has_changed = False
+
+    def save(self, credentials: CredentialStore, **fields: object) -> None:
+        """Give the locked store these fields. If it has them already, write nothing."""
+        changed = replace(credentials.current, **fields)
+        if changed != credentials.current:
+            credentials.save_new_version(changed)
+            self.has_changed = True
 
     @contextmanager
     def lock(self) -> Iterator[CredentialStore]:
@@ -506,13 +483,23 @@ def load_policy(path: Path, kind: PolicyKind, replaced: Iterable[str] = ()) -> s
     return msgspec.json.format(text, indent=_COMPACT_JSON_INDENT)
 
 
-def print_identity(identity: principals.Identity, *, as_json: bool) -> int:
-    """Print a principal's ARN, or its full description as JSON."""
-    if as_json:
-        print_json(_build_report(identity))
-    else:
-        print_lines(identity.arn)
-    return ExitStatus.DONE
+def describe_identity(
+    verdict: str,
+    identity: principals.Identity,
+    remarks: Iterable[Remark] = (),
+    *,
+    changed: bool,
+    status: ExitStatus = ExitStatus.DONE,
+) -> Result:
+    """Return the result of a change to a principal, whose standard output is the ARN."""
+    return Result(
+        report=_build_report(identity),
+        changed=changed,
+        headlines=[Remark(verdict)],
+        lines=[identity.arn],
+        remarks=list(remarks),
+        status=status,
+    )
 
 
 def _build_report(identity: principals.Identity, usage: AccessKeyUsage | None = None) -> IdentityReport:
@@ -536,8 +523,8 @@ def _build_report(identity: principals.Identity, usage: AccessKeyUsage | None = 
     )
 
 
-def _print_key(key: principals.AccessKey, token: str = "", expiration: str = "", *, as_json: bool) -> int:
+def _describe_credentials(verdict: str, key: principals.AccessKey, token: str = "", expiration: str = "") -> Result:
     credentials = ProcessCredentials(
         key.id, key.secret.decode(), session_token=token or UNSET, expiration=expiration or UNSET
     )
-    return print_credentials(credentials, as_json=as_json)
+    return Result(report=credentials, changed=True, headlines=[Remark(verdict)], lines=format_credentials(credentials))

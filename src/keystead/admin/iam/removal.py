@@ -8,45 +8,52 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from keystead import errors
-from keystead.admin.audit.stored_trail import StoredTrail
+from keystead.admin.iam import evidence
 from keystead.admin.iam.principals import (
     IdentityChange,
+    describe_identity,
     lock_identity_store,
-    print_identity,
     read_access_key_usage,
     read_identity_store,
 )
 from keystead.admin.iam.stored_policies import PolicySearch, is_mentioned
-from keystead.client.access.access_key_usage import warn_of_keys_in_use
 from keystead.core.access.administrators import AdministratorFinder, list_unique_ids
 from keystead.core.access.callers import CallerDirectory
 from keystead.core.access.keys import KeyFacts
 from keystead.core.identities import principals
-from keystead.core.identities.differences import AUDIT_FIELD_FOR_CHANGES, AUDIT_FIELD_FOR_UNIQUE_ID
 from keystead.core.identities.principals import Identities, Identity
 from keystead.core.identities.revocations import revoke_old_sessions_on_reactivation
 from keystead.core.identities.store import IdentityStore
 from keystead.core.keys.attachments import KeyGrant
 from keystead.core.policy.named_principals import find_policy_principals
 from keystead.host.advice import format_command
-from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
-from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
-from keystead.host.terminal import print_message
-from keystead.primitives import presence
+from keystead.output.result import Remark, Result
 
 
-def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
+def remove_principal(data: Path, name: str) -> Result:
     """Remove a principal, and only then look for the keys that this locks, so that nothing delays a revocation."""
     usage = read_access_key_usage(data)
+    earlier = evidence.find_removed_principal(data, read_identity_store(data), name)
     change = IdentityChange(data, "remove")
     with change.lock() as credentials:
         before = credentials.current
-        removed = principals.find_identity(before.identities, name)
-        remaining = principals.remove_identity(before.identities, name)
-        credentials.replace_identities(remaining)
-    warn_of_keys_in_use(usage, removed.keys)
-    print_identity(removed, as_json=as_json)
+        try:
+            removed = principals.find_identity(before.identities, name)
+        except errors.NotFoundError as error:
+            if earlier is None:
+                raise evidence.build_unknown_error(error.problem, "principal", "list") from None
+            removed = earlier
+        else:
+            change.save(credentials, identities=principals.remove_identity(before.identities, name))
+    if not change.has_changed:
+        return describe_identity(f"{removed.arn} is already removed", removed, changed=False, status=change.status)
+    remarks = [*map(Remark, usage.list_warnings(removed.keys)), *_warn_of_locked_keys(data, before, removed)]
+    return describe_identity(f"removed {removed.arn}", removed, remarks, changed=True, status=change.status)
+
+
+def _warn_of_locked_keys(data: Path, before: IdentityStore, removed: Identity) -> Iterator[Remark]:
+    remaining = principals.remove_identity(before.identities, removed.arn)
     finder = AdministratorFinder(CallerDirectory(before, HostClock().now()))
 
     def name_if_locked(key: KeyFacts, _grants: object) -> Iterator[str]:
@@ -56,12 +63,11 @@ def remove_principal(data: Path, name: str, *, as_json: bool) -> int:
     search = PolicySearch(name_if_locked)
     search.run(data)
     if search.findings:
-        print_message("warning: these keys have no administrator left to change their key policy:", *search.findings)
+        yield Remark("warning: these keys have no administrator left to change their key policy:", search.findings)
     if search.gaps:
-        print_message("warning: the search for keys without an administrator is incomplete", *search.gaps)
+        yield Remark("warning: the search for keys without an administrator is incomplete", search.gaps)
     if search.findings or search.gaps:
-        print_message(f"to bring the principal back without its credentials: {_format_way_back(removed)}")
-    return change.status
+        yield Remark(f"to bring the principal back without its credentials: {_format_way_back(removed)}")
 
 
 def _format_way_back(identity: Identity) -> str:
@@ -99,7 +105,7 @@ def find_way_to_key(data: Path, stored: IdentityStore, arn: str) -> list[str]:
     return search.findings or [f"if the key's administrator was removed, bring it back: {command}"]
 
 
-def reinstate_principal(data: Path, name: str, unique_id: str | None, *, as_json: bool) -> int:
+def reinstate_principal(data: Path, name: str, unique_id: str | None) -> Result:
     """Register a removed user or role again, with nothing but its name and unique ID; raises OperatorError."""
     identities = read_identity_store(data).identities
     if unique_id is None:
@@ -108,15 +114,17 @@ def reinstate_principal(data: Path, name: str, unique_id: str | None, *, as_json
         identity = Identity(principals.expand_to_arn(identities, name), unique_id)
     with lock_identity_store(data, "reinstate") as credentials:
         stored, now = credentials.current, HostClock().now()
+        for existing in stored.identities:
+            if (existing.arn, existing.unique_id) == (identity.arn, identity.unique_id):
+                return describe_identity(f"{existing.arn} already has this unique ID", existing, changed=False)
         _require_reinstatable(stored.identities, identity)
         identity = replace(identity, created=now)
         identities = principals.put_identity(stored.identities, identity)
         # A leaver's unexpired sessions would otherwise work again.
         ended = revoke_old_sessions_on_reactivation(stored.ended, stored.identities, identities, now)
         credentials.save_new_version(replace(stored, identities=identities, ended=ended))
-    status = print_identity(identity, as_json=as_json)
-    _print_returning_access(data, identities, identity)
-    return status
+    remarks = _describe_returning_access(data, identities, identity)
+    return describe_identity(f"reinstated {identity.arn}", identity, remarks, changed=True)
 
 
 def _require_reinstatable(identities: Identities, identity: Identity) -> None:
@@ -141,7 +149,7 @@ def _find_removed_identity(data: Path, identities: Identities, name: str) -> Ide
     """Return the only principal of this name whose removal the host has recorded; raises OperatorError."""
     names = [name] if "/" in name else [f"user/{name}", f"role/{name}"]
     arns = {principals.expand_to_arn(identities, entry) for entry in names}
-    found = {identity.unique_id: identity for identity in read_removals(data) if identity.arn in arns}
+    found = {identity.unique_id: identity for identity in evidence.read_removals(data) if identity.arn in arns}
     if not found:
         raise errors.NotFoundError(
             f"{name} is not a data directory, and this host's audit trail has no unique ID of such a removed principal",
@@ -154,27 +162,18 @@ def _find_removed_identity(data: Path, identities: Identities, name: str) -> Ide
     return found.popitem()[1]
 
 
-def read_removals(data: Path) -> Iterator[Identity]:
-    """Yield the ARN and unique ID of each principal whose removal this host has recorded."""
-    for directory in presence.glob(data / AUTHENTICATION_SERVICE, f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*"):
-        for entry in StoredTrail(directory.name, directory).read_entries():
-            for arn, details in zip(entry.keys, entry.use.contexts, strict=False):
-                if details.get(AUDIT_FIELD_FOR_CHANGES) == "deleted" and AUDIT_FIELD_FOR_UNIQUE_ID in details:
-                    yield Identity(arn, details[AUDIT_FIELD_FOR_UNIQUE_ID])
-
-
-def _print_returning_access(data: Path, identities: Identities, identity: Identity) -> None:
+def _describe_returning_access(data: Path, identities: Identities, identity: Identity) -> Iterator[Remark]:
     search = PolicySearch(partial(_list_mentions, identity))
     search.run(data)
     trusting = [f"the trust policy of {role.arn}" for role in identities if is_mentioned(identity, role.trust)]
     mentions = [*search.findings, *trusting] or [f"none was found for {identity.unique_id}"]
-    print_message("these policies and grants apply again (bucket policies are not listed):", *mentions)
+    yield Remark("these policies and grants apply again (bucket policies are not listed):", mentions)
     if search.gaps:
-        print_message("warning: this list is incomplete", *search.gaps)
+        yield Remark("warning: this list is incomplete", search.gaps)
     session_name = ("--name", "repair") if identity.kind == "role" else ()
-    print_message(
+    yield Remark(
         "its credentials, sessions, tags, permissions boundary and own policies have not returned",
-        f"to act as it: {format_command('principal', 'session', identity.arn, *session_name)}",
+        [f"to act as it: {format_command('principal', 'session', identity.arn, *session_name)}"],
     )
 
 

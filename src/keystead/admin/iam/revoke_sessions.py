@@ -1,25 +1,24 @@
 """``keystead principal end-sessions``: revokes temporary credentials before they expire."""
 
 import re
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
-from keystead.admin.audit.stored_trail import StoredTrail
+from keystead.admin.iam.evidence import read_recorded_changes
 from keystead.admin.iam.principals import IdentityChange, find_shared_database
 from keystead.core.identities.principals import find_identity
-from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS
+from keystead.core.identities.revocations import MAX_SESSION_DURATION_MS, add_revocation
 from keystead.core.identities.store import IdentityStore
 from keystead.errors import NotFoundError, UsageError
 from keystead.host.advice import format_command
 from keystead.host.arguments import parse_time
-from keystead.host.config.schema import IAM_AUDIT_TRAIL_DIRECTORY_PREFIX
-from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
-from keystead.host.terminal import print_json, print_lines, print_message
-from keystead.primitives import presence
+from keystead.host.terminal import print_message
+from keystead.output.result import Remark, Result
 
 _ACCESS_KEY_AND_PRINCIPAL_ID_PREFIXES: Final = ("AKIA", "AIDA", "AROA")
 """Prefixes of the ids of long-term access keys, users and roles."""
@@ -33,7 +32,7 @@ class RevocationReport(msgspec.Struct, frozen=True):
     before: str
 
 
-def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int:
+def revoke_sessions(data: Path, name: str, before: str) -> Result:
     """Revoke the sessions of a principal, access key or federated user that began before a cutoff time.
 
     Sessions that were obtained with those sessions are revoked too. Raises OperatorError.
@@ -43,24 +42,22 @@ def revoke_sessions(data: Path, name: str, before: str, *, as_json: bool) -> int
     change = IdentityChange(data, "end-sessions")
     with change.lock() as credentials:
         revoked_name = _resolve_revocation_target(credentials.current, name)
-        credentials.revoke_sessions(revoked_name, cutoff, now)
-    if "|" in revoked_name or revoked_name.startswith("ASIA"):
-        _report_unknown_session(data, revoked_name, now)
+        change.save(credentials, ended=add_revocation(credentials.current.ended, revoked_name, cutoff, now))
+    is_unlisted = "|" in revoked_name or revoked_name.startswith("ASIA")
+    remarks = list(_report_unknown_session(data, revoked_name, now)) if is_unlisted else []
     cutoff_text = datetime.fromtimestamp(cutoff / 1000, UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
-    if as_json:
-        print_json(RevocationReport(revoked_name, cutoff_text))
-    elif _TEMPORARY_ACCESS_KEY_ID_PATTERN.fullmatch(name):
-        print_lines(
+    verdict = f"revoked the sessions of {name} that began before {cutoff_text}, and all sessions obtained with them"
+    if _TEMPORARY_ACCESS_KEY_ID_PATTERN.fullmatch(name):
+        verdict = (
             f"session {name} is revoked, if it exists. To revoke roles that it assumed, name the origin of its chain"
         )
-    else:
-        print_lines(
-            f"revoked the sessions of {name} that began before {cutoff_text}, and all sessions obtained with them"
-        )
-    return change.status
+    elif not change.has_changed:
+        verdict = f"the sessions of {name} that began before {cutoff_text} are already revoked"
+    report = RevocationReport(revoked_name, cutoff_text)
+    return Result(report=report, changed=change.has_changed, lines=[verdict], remarks=remarks, status=change.status)
 
 
-def _report_unknown_session(data: Path, name: str, now: int) -> None:
+def _report_unknown_session(data: Path, name: str, now: int) -> Iterator[Remark]:
     """Raise NotFoundError if no current session has this ID or origin; only warn if another host could have issued it.
 
     The revocation is stored first, because the audit trail may be incomplete, for example after a restore.
@@ -73,19 +70,12 @@ def _report_unknown_session(data: Path, name: str, now: int) -> None:
     )
     if not find_shared_database(data):
         raise NotFoundError(problem, advice)
-    print_message(f"warning: {problem}. Unless another host issued it, {advice}")
+    yield Remark(f"warning: {problem}. Unless another host issued it, {advice}")
 
 
 def _has_recorded_session(data: Path, name: str, since: int) -> bool:
-    directories = presence.glob(data / AUTHENTICATION_SERVICE, f"{IAM_AUDIT_TRAIL_DIRECTORY_PREFIX}*")
-    trails = [StoredTrail(directory.name, directory) for directory in directories]
-    return any(
-        name in (details.get("accessKeyId"), details.get("origin"))
-        for trail in trails
-        for entry in trail.read_entries(since)
-        if entry.time >= since
-        for details in entry.use.contexts
-    )
+    recorded = read_recorded_changes(data, since)
+    return any(name in (details.get("accessKeyId"), details.get("origin")) for _, details in recorded)
 
 
 def _resolve_revocation_target(stored: IdentityStore, name: str) -> str:

@@ -1,7 +1,7 @@
 """``keystead principal replace-keys`` and ``reinstate``: rotate the identity store's keys, or restore an old store."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
 import msgspec
@@ -22,13 +22,17 @@ from keystead.admin.iam.principals import (
 from keystead.core.identities.access_jobs import keep_guard
 from keystead.core.identities.differences import describe_differences
 from keystead.core.identities.lifted_limits import list_lifted_limits
+from keystead.core.identities.revoked_credentials import remove_revoked_credentials
 from keystead.core.identities.store import IdentityStore, SealingKeyPurpose
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.questions import require_yes
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, print_message
 from keystead.output.formatting import format_command, format_time
+from keystead.output.result import Remark, Result
+from keystead.persistence.engines.engine import open_database_context
+from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME, fetch_encrypted_file
 from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.authentication.audit_trail import ChangeRecorder
@@ -42,7 +46,7 @@ class KeyReplacementReport(msgspec.Struct, frozen=True):
     sessions_ended: bool
 
 
-def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_json: bool) -> int:
+def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool) -> Result:
     """Replace the authentication service's encryption keys; raises OperatorError.
 
     The service has one key per purpose. ``chosen`` selects purposes by name; if it is empty, all keys are replaced.
@@ -58,35 +62,35 @@ def replace_keys(data: Path, chosen: Collection[str], *, end_sessions: bool, as_
         now = HostClock().now()
         credentials.replace_keys(purposes, now, revoke_sessions=end_sessions)
         has_buckets = bool(credentials.current.storage) or presence.is_dir(data / OBJECT_STORE_DIRECTORY)
+    lines, remarks = [f"new keys for: {', '.join(purposes)}"], []
+    if end_sessions:
+        lines.append("all sessions are revoked")
+    elif SealingKeyPurpose.SESSIONS in purposes:
+        lines.append("root sessions and MFA sessions are revoked; other sessions stay valid until they expire")
     if has_buckets and SealingKeyPurpose.BUCKETS in purposes:
-        print_message(
+        copying = (
             f"copy the object store again when {format_command('status')} says that its buckets are resealed, "
-            "which means that they are encrypted under the new key",
+            "which means that they are encrypted under the new key"
+        )
+        keeping = (
             f"earlier copies of it open only with a Keystead backup from before {format_time(now)}: keep the last "
-            "such backup for as long as you need them, because automatic backups expire",
+            "such backup for as long as you need them, because automatic backups expire"
         )
+        remarks.append(Remark(copying, [keeping]))
     status = change.status if end_sessions else ExitStatus.DONE
-    if as_json:
-        print_json(KeyReplacementReport(list(purposes), end_sessions))
-        return status
-    print_lines(f"new keys for: {', '.join(purposes)}")
-    if SealingKeyPurpose.SESSIONS in purposes:
-        print_lines(
-            "all sessions are revoked"
-            if end_sessions
-            else "root sessions and MFA sessions are revoked; other sessions stay valid until they expire"
-        )
-    return status
+    report = KeyReplacementReport(list(purposes), end_sessions)
+    return Result(report=report, changed=True, lines=lines, remarks=remarks, status=status)
 
 
-def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool) -> int:
+def restore_identity_store(data: Path, source: Path, *, yes: bool) -> Result:
     """Restore the identity store from the data directory ``source``, such as an unpacked backup.
 
     Raises OperatorError.
     """
     older = _read_source(source)
     _require_same_installation(data, source, older)  # the store's owner, as whom the rest runs, cannot read the source
-    _confirm_undoing(read_identity_store(data), older, yes=yes)
+    present = read_identity_store(data)
+    _confirm_undoing(present, older, yes=yes)
     database = find_shared_database(data)
     state = read_domain(DomainDocumentLocation(data=data)).state if database else None
     with (
@@ -99,6 +103,10 @@ def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool
         ),
     ):
         own_generation = credentials.file.generation
+        if not yes and (credentials.identities, credentials.current.policies) != (present.identities, present.policies):
+            raise errors.ForbiddenError(
+                "nothing was restored, because the principals have changed meanwhile", "repeat the command"
+            )
         if state is not None and shared_generation > own_generation:
             if asyncio.run(other_hosts.is_newer_store_in_use(database, state, own_generation)):
                 raise errors.ForbiddenError(
@@ -108,40 +116,65 @@ def restore_identity_store(data: Path, source: Path, *, yes: bool, as_json: bool
             _confirm_discarding(shared_generation - own_generation, has_users=bool(credentials.identities), yes=yes)
         before = credentials.current
         older = _keep_guards(before, older)
-        still_revoked = credentials.restore_old_version(older, shared_generation, HostClock().now())
+        goal, still_revoked = remove_revoked_credentials(older, before)
+        is_restored = (goal.identities, goal.policies) == (before.identities, before.policies)
+        changed = not is_restored or not _is_shared(database, credentials.file.ciphertext)
+        if changed:
+            still_revoked = credentials.restore_old_version(older, shared_generation, HostClock().now())
         after = credentials.current
         generation = credentials.file.generation
     if database:
         other_hosts.warn_of_hosts_without_change(data, database, trail.operator, generation)
+    return _describe_restore(source, before, older, after, still_revoked, changed=changed)
+
+
+def _describe_restore(
+    source: Path,
+    before: IdentityStore,
+    older: IdentityStore,
+    after: IdentityStore,
+    still_revoked: list[str],
+    *,
+    changed: bool,
+) -> Result:
     undone = _list_undone_changes(before, after)
     kept = _describe_changes(replace(after, issuers=older.issuers), after)
+    remarks = []
     if not before.identities:
-        print_message(
-            f"warning: if anything was revoked after {source} was saved, it is valid again: repeat those revocations",
-            "all sessions have ended, so clients need new ones",
+        warning = (
+            f"warning: if anything was revoked after {source} was saved, it is valid again: repeat those revocations"
         )
+        remarks.append(Remark(warning, ["all sessions have ended, so clients need new ones"]))
     elif undone:
-        print_message("warning: this undid later changes; repeat those that restricted access:", *undone)
+        remarks.append(Remark("warning: this undid later changes; repeat those that restricted access:", undone))
     if still_revoked:
-        issue = format_command("principal", "key", "NAME")
-        print_message("these credentials stay revoked:", *still_revoked, f"to create another access key: {issue}")
-    _warn_of_kept_issuers(kept, source)
-    if as_json:
-        print_json(
-            {"principals": len(older.identities), "undone": undone, "kept": kept, "still_revoked": still_revoked}
-        )
-    else:
-        print_lines(f"restored {len(older.identities)} principals from {source}")
-    return ExitStatus.DONE
+        issue = f"to create another access key: {format_command('principal', 'key', 'NAME')}"
+        remarks.append(Remark("these credentials stay revoked:", [*still_revoked, issue]))
+    count = len(older.identities)
+    return Result(
+        report={"principals": count, "undone": undone, "kept": kept, "still_revoked": still_revoked},
+        changed=changed,
+        lines=[f"restored {count} principals from {source}" if changed else f"the principals already match {source}"],
+        remarks=[*remarks, *_warn_of_kept_issuers(kept, source)],
+    )
 
 
-def _warn_of_kept_issuers(changes: list[str], source: Path) -> None:
+def _is_shared(url: str, sealed: bytes | None) -> bool:
+    """Return whether the database, if hosts share one, has this very version of the identity store."""
+
+    async def fetch() -> bytes | None:
+        async with open_database_context(url) as database:
+            return await fetch_encrypted_file(database, IDENTITY_STORE_NAME)
+
+    return not url or asyncio.run(fetch()) == sealed
+
+
+def _warn_of_kept_issuers(changes: list[str], source: Path) -> Iterator[Remark]:
     if changes:
         listing = format_command("principal", "issuer", "list", data=source)
-        print_message(
+        yield Remark(
             "warning: these later changes of issuers are not undone, and still decide who can assume roles:",
-            *changes,
-            f"to undo them, put or remove each issuer; to see them as they were: {listing}",
+            [*changes, f"to undo them, put or remove each issuer; to see them as they were: {listing}"],
         )
 
 

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import msgspec
 
-from keystead.admin.iam.principals import register_signer_key
+from keystead.admin.iam.principals import add_signer_key
 from keystead.core.identities.signer_public_key import format_signer_public_key
 from keystead.host.advice import format_command
-from keystead.host.terminal import print_message
-from keystead.output.credentials import ProcessCredentials, print_credentials
+from keystead.output.credentials import ProcessCredentials, format_credentials
+from keystead.output.result import Remark, Result
 from keystead.primitives.client_key_derivation import derive_public_key
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
@@ -24,28 +24,28 @@ class AsymmetricAccessKeyReport(ProcessCredentials, frozen=True, rename="pascal"
     """The value of ``keystead:SignedWith`` in key policies."""
 
 
-def create_asymmetric_access_key(name: str, data: Path, *, as_json: bool) -> int:
-    """Generate an asymmetric access key locally, and print it. The secret is never stored.
+def create_asymmetric_access_key(name: str, data: Path) -> Result:
+    """Generate an asymmetric access key locally, and return it. The secret is never stored.
 
-    Also prints a key policy condition that allows only requests signed with this access key. If ``name`` is given, the
+    Also returns a key policy condition that allows only requests signed with this access key. If ``name`` is given, the
     public key is registered for that user.
     """
     access_key = generate_access_key("AKIA", SystemRandomness())
     public = derive_public_key(access_key.id, access_key.secret)
     public_key_text, digest = format_signer_public_key(access_key.id, public), sha256(public).hex()
     if name:
-        register_signer_key(data, name, public_key_text)
+        add_signer_key(data, name, public_key_text)
         registration_note = f"{name} can use this access key"
     else:
         command = format_command("principal", "key", "user/NAME", "--public", public_key_text)
         registration_note = f"have an operator register it: {command}"
     condition = msgspec.json.encode({"StringEquals": {"keystead:SignedWith": digest}}).decode()
-    print_message(
-        registration_note,
+    advice = [
         f'to restrict a new key to this signer, add to its key policy: "Condition": {condition}',
         "keep the secret safe: without it those keys are lost forever, and anyone who steals it can use them",
-    )
+    ]
+    headline = Remark(f"created the access key {access_key.id}; {registration_note}", advice)
     report = AsymmetricAccessKeyReport(
         access_key.id, access_key.secret.decode(), public_half=public_key_text, signed_with=digest
     )
-    return print_credentials(report, as_json=as_json)
+    return Result(report=report, changed=True, headlines=[headline], lines=format_credentials(report))

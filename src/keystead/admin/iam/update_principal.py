@@ -1,6 +1,6 @@
 """``keystead principal put``, which replaces all settings of a principal, and ``update``, which changes some."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache, partial
 from pathlib import Path
 from types import MappingProxyType
@@ -10,13 +10,14 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead import errors
+from keystead.admin.iam import evidence
 from keystead.admin.iam.confirmed_change import Replacement, replace_principal
 from keystead.admin.iam.principals import (
     IdentityChange,
     PrincipalAttachments,
+    describe_identity,
     find_trust_problems,
     load_policy,
-    print_identity,
     read_identity_store,
     warn_of_misplaced_claims,
 )
@@ -34,6 +35,7 @@ from keystead.host import system
 from keystead.host.advice import format_command
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.terminal import ExitStatus, print_message
+from keystead.output.result import Remark, Result
 from keystead.services.authentication.credentials import CredentialStore
 
 _VALUES_THAT_CLEAR_EACH_SETTING: Final[Mapping[str, Mapping[str, object]]] = MappingProxyType(
@@ -67,10 +69,8 @@ class PrincipalUpdate(msgspec.Struct, frozen=True, kw_only=True):
     removed_fields: tuple[str, ...] = ()
 
 
-def put_principal(
-    data: Path, name: str, attachments: PrincipalAttachments, *, as_json: bool, confirmed: bool = False
-) -> int:
-    """Create a principal, or replace its settings, and print its ARN.
+def put_principal(data: Path, name: str, attachments: PrincipalAttachments, *, confirmed: bool = False) -> Result:
+    """Create a principal, or replace its settings, and return its ARN.
 
     Ask before clearing a setting that the command omits, or lifting a limit, unless ``confirmed`` is set.
     """
@@ -88,14 +88,30 @@ def put_principal(
     plan = partial(_plan_replacement, name, apply_options)
     (before, after, cleared), stored = replace_principal(change, plan, yes=confirmed, otherwise=otherwise)
     shown = () if confirmed else cleared
-    _print_removals(after.arn, [line for line in list_removals(before, after) if line not in shown])
-    _explain_remaining_sessions(before, after)
-    _explain_kept_guard(after)
-    for remark in warn_of_similar_names(stored.identities, after):
-        print_message(remark.text)
-    warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), stored.issuers)
-    print_identity(after, as_json=as_json)
-    return change.status if any(list_removals(before, after)) else ExitStatus.DONE
+    remarks = [*_explain_kept_guard(after), *warn_of_similar_names(stored.identities, after)]
+    return _describe_update(change, Replacement(before, after, shown), stored, remarks)
+
+
+def _describe_update(
+    change: IdentityChange, replacement: Replacement, stored: IdentityStore, notes: Iterable[Remark]
+) -> Result:
+    """``stored`` is the store before the change. What the question has shown as cleared is not repeated."""
+    before, after, shown = replacement
+    if not change.has_changed:
+        verdict = f"{after.arn} already has these settings"
+    else:
+        verdict = f"{'updated' if before in stored.identities else 'created'} {after.arn}"
+    removed = list(list_removals(before, after))
+    remarks = []
+    if unseen := [line for line in removed if line not in shown]:
+        remarks.append(Remark(f"removed from {after.arn}:", unseen))
+    if before.trust and before.trust != after.trust:
+        command = format_command("principal", "end-sessions", before.arn)
+        remarks.append(Remark(f"sessions from the former trust policy stay valid; to revoke them, run: {command}"))
+    remarks += [*notes, *warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), stored.issuers)]
+    # A repetition also shows whether an earlier removal has reached every host.
+    status = change.status if removed or not change.has_changed else ExitStatus.DONE
+    return describe_identity(verdict, after, remarks, changed=change.has_changed, status=status)
 
 
 def _plan_replacement(name: str, apply_options: _OptionsApplier, credentials: CredentialStore) -> Replacement:
@@ -117,14 +133,16 @@ def _list_cleared_settings(before: Identity, after: Identity, *, has_policies: b
     return list(list_removals(before, replace(after, **{field: getattr(before, field) for field in given})))
 
 
-def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json: bool, confirmed: bool = False) -> int:
-    """Update an existing principal, and print its ARN. Only the fields set in ``options`` change.
+def update_principal(data: Path, name: str, options: PrincipalUpdate, *, confirmed: bool = False) -> Result:
+    """Update an existing principal, and return its ARN. Only the fields set in ``options`` change.
 
     Ask before lifting a limit, unless ``confirmed`` is set.
     """
     if options == PrincipalUpdate():
         raise errors.UsageError("no changes were specified", "see keystead principal update --help")
     apply_options = _prepare_update(data, name, options)
+    if options.removed_policies or options.removed_tags:
+        _require_known_names(data, name, options)
 
     def plan(credentials: CredentialStore) -> Replacement:
         before = principals.find_identity(credentials.identities, name)
@@ -134,47 +152,49 @@ def update_principal(data: Path, name: str, options: PrincipalUpdate, *, as_json
     change = IdentityChange(data, "update")
     otherwise = "to keep the present policies, use --add-policy in place of --policy" if options.policies else ""
     (before, after, _), stored = replace_principal(change, plan, yes=confirmed, otherwise=otherwise)
-    warn_of_misplaced_claims(after.arn, (*after.policies, after.boundary), stored.issuers)
-    _print_removals(before.arn, list(list_removals(before, after)))
-    _explain_remaining_sessions(before, after)
+    remarks = list(_report_unset_fields(before, options.removed_fields))
     if options.policies or "policies" in options.removed_fields:
-        _explain_kept_guard(after)
-    _report_unset_fields(before, options.removed_fields)
-    print_identity(after, as_json=as_json)
-    return change.status if any(list_removals(before, after)) else ExitStatus.DONE
+        remarks += _explain_kept_guard(after)
+    return _describe_update(change, Replacement(before, after), stored, remarks)
+
+
+def _require_known_names(data: Path, name: str, options: PrincipalUpdate) -> None:
+    """Raise NotFoundError for a policy or tag to remove that the principal neither has, nor is known to have had."""
+    stored = read_identity_store(data)
+    identity = principals.find_identity(stored.identities, name)
+    tags = set(map(fold_case, identity.tags))
+    absent = [
+        ("inline", "inline policy", key) for key in options.removed_policies if key not in identity.inline_policies
+    ]
+    absent += [("tags", "tag", key) for key in options.removed_tags if fold_case(key) not in tags]
+    for collection, noun, item in absent:
+        if not evidence.has_had_item(data, stored, identity, collection, item):
+            raise evidence.build_unknown_error(
+                f"{identity.arn} has no {noun} {item}", "principal", "show", identity.arn
+            )
 
 
 def _remove_policies(identity: Identity, names: tuple[str, ...]) -> Identity:
     policies = identity.inline_policies
-    for name in names:
-        if name not in policies:
-            show = format_command("principal", "show", identity.arn)
-            raise errors.NotFoundError(f"{identity.arn} has no inline policy {name}", f"see {show}")
-    if not names:
+    if policies.keys().isdisjoint(names):
         return identity
     kept = {name: text for name, text in policies.items() if name not in names}
     return replace(identity, policies=tuple(kept.values()), policy_names=tuple(kept))
 
 
-def _explain_kept_guard(identity: Identity) -> None:
+def _explain_kept_guard(identity: Identity) -> Iterator[Remark]:
     if GUARD_POLICY_NAME in identity.policy_names:
         command = format_command("principal", "update", identity.arn, "--remove-policy", GUARD_POLICY_NAME)
-        print_message(
+        yield Remark(
             f"the policy {GUARD_POLICY_NAME} stays, so that {identity.arn} cannot destroy the keys that it has created",
-            f"it goes only by its name: {command}",
+            [f"it goes only by its name: {command}"],
         )
 
 
-def _explain_remaining_sessions(before: Identity, after: Identity) -> None:
-    if before.trust and before.trust != after.trust:
-        command = format_command("principal", "end-sessions", before.arn)
-        print_message(f"sessions from the former trust policy stay valid; to revoke them, run: {command}")
-
-
-def _report_unset_fields(identity: Identity, removed_fields: tuple[str, ...]) -> None:
+def _report_unset_fields(identity: Identity, removed_fields: tuple[str, ...]) -> Iterator[Remark]:
     for field in removed_fields:
         if not any(getattr(identity, name) for name in _VALUES_THAT_CLEAR_EACH_SETTING[field]):
-            print_message(f"{identity.arn} had no {field} to remove")
+            yield Remark(f"{identity.arn} had no {field} to remove")
 
 
 def list_removals(before: Identity, after: Identity) -> Iterator[str]:
@@ -193,11 +213,6 @@ def list_removals(before: Identity, after: Identity) -> Iterator[str]:
             yield f"{label}: {old}"
     if before.longest not in (after.longest, principals.DEFAULT_MAX_SESSION_SECONDS):
         yield f"maximum session duration: {before.longest} seconds"
-
-
-def _print_removals(arn: str, removed: list[str]) -> None:
-    if removed:
-        print_message(f"removed from {arn}:", *removed)
 
 
 def _read_stored_policies(data: Path, name: str, kind: PolicyKind) -> Iterator[str]:
@@ -276,10 +291,6 @@ def _add_policy(identity: Identity, text: str) -> Identity:
 
 
 def _change_tags(identity: Identity, added: Mapping[str, str], removed: tuple[str, ...]) -> Identity:
-    present = set(map(fold_case, identity.tags))
-    for key in removed:
-        if fold_case(key) not in present:
-            raise errors.NotFoundError(f"{identity.arn} has no tag {key}", f"see {format_command('principal', 'list')}")
     replaced = set(map(fold_case, (*added, *removed)))
     remaining = {key: value for key, value in identity.tags.items() if fold_case(key) not in replaced}
     return replace(identity, tags={**remaining, **added})

@@ -12,9 +12,9 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.domain import files
+from keystead.admin.iam import evidence
 from keystead.admin.iam.confirmed_change import Replacement, replace_principal
 from keystead.admin.iam.principals import IdentityChange, lock_identity_store, read_identity_store
-from keystead.admin.iam.removal import read_removals
 from keystead.admin.kmip.rsa_certificate import read_rsa_certificate
 from keystead.admin.kmip.server import ServerDescription, describe_server
 from keystead.core.identities import client_certificates, principals
@@ -37,9 +37,8 @@ from keystead.host.layout import LayoutName
 from keystead.host.stop_signals import postpone_signals
 from keystead.host.syncing import sync_with_parent
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.formatting import create_table, format_command
-from keystead.output.printing import create_console, print_fields
+from keystead.output.formatting import format_command
+from keystead.output.result import Fields, Remark, Result, Table
 from keystead.persistence.engines.engine import run_on_database
 from keystead.persistence.keys import kmip_index
 from keystead.primitives import presence
@@ -93,13 +92,17 @@ class RegistrationReport(CertificateReport, frozen=True):
     port: int | None
 
 
-def register_certificate(data: Path, name: str, options: CertificateOptions, *, is_renewal: bool, as_json: bool) -> int:
-    """Register a certificate for a new or existing KMIP client, and print the client's connection settings.
+def register_certificate(data: Path, name: str, options: CertificateOptions, *, is_renewal: bool) -> Result:
+    """Register a certificate for a new or existing KMIP client, and return the client's connection settings.
 
     The certificate is either supplied in ``options`` or generated. Raises OperatorError.
     """
     now, server = HostClock().now(), describe_server(data)
     certificate, chain, contents = _prepare_certificate(name, options, now)
+    # The files of the first certificate may have been moved to the client, so only renew creates another.
+    wanted = certificate if is_renewal or options.certificate else None
+    if existing := _find_valid_certificate(read_identity_store(data).identities, name, wanted, now):
+        return _describe_existing_client(*existing, server, None if wanted else options.output)
     if server.certificate:
         rsa_chain = read_rsa_certificate(data)
         authority = server.trusted + (find_anchor(rsa_chain) or rsa_chain)
@@ -123,22 +126,37 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
         _reject_conflicting_certificate(identities, certificate)
         credentials.replace_identities(identities)
     user = principals.find_identity(identities, arn)
-    fields = msgspec.structs.asdict(_build_report(user, certificate, now))
-    report = RegistrationReport(**fields, files=[*map(str, paths.values())], host=server.host, port=server.port)
-    if as_json:
-        print_json(report)
-    else:
-        _print_settings(report, paths)
-    _print_next_steps(user, certificate, server)
+    remarks = list(_list_next_steps(user, certificate, server))
     if BUNDLE_FILE in paths:
-        _print_missing_certificates(data, server, chain)
+        remarks += _explain_missing_certificates(data, server, chain)
     if earlier_access:
         remedy = f"if the client is someone else, run {format_command('kmip', 'revoke', user.arn, '--all')}"
-        print_message(f"{user.arn} existed before, so the client shares:", *earlier_access, remedy)
-    return ExitStatus.DONE
+        remarks.append(Remark(f"{user.arn} existed before, so the client shares:", [*earlier_access, remedy]))
+    verdict = Remark(f"added a certificate for {user.arn}" if is_renewal else f"added the KMIP client {user.arn}")
+    return replace(_describe_client(user, certificate, server, paths), headlines=[verdict], remarks=remarks)
 
 
-def restore_policy(data: Path, name: str, *, yes: bool, as_json: bool) -> int:
+def _find_valid_certificate(
+    identities: Identities, name: str, wanted: ClientCertificate | None, now: int
+) -> tuple[Identity, ClientCertificate] | None:
+    """Return a client with the wanted certificate, or by default with its newest."""
+    arn = _resolve_client(identities, name)
+    pairs = [(user, known) for user in identities if user.arn == arn for known in reversed(user.certificates)]
+    return next(((user, known) for user, known in pairs if now < known.expires and wanted in {None, known}), None)
+
+
+def _describe_existing_client(
+    user: Identity, certificate: ClientCertificate, server: ServerDescription, output: Path | None
+) -> Result:
+    remarks = []
+    if output is not None and not presence.exists(output / KEY_FILE):
+        renew = format_command("kmip", "renew", user.arn, "--output", output)
+        remarks.append(Remark(f"did not write to {output}; for another certificate, run: {renew}"))
+    verdict = Remark(f"{user.arn} is already a KMIP client")
+    return replace(_describe_client(user, certificate, server, {}), changed=False, headlines=[verdict], remarks=remarks)
+
+
+def restore_policy(data: Path, name: str, *, yes: bool) -> Result:
     """Put the default policy for KMIP clients on an existing client; raises OperatorError."""
 
     def plan(credentials: CredentialStore) -> Replacement:
@@ -148,49 +166,55 @@ def restore_policy(data: Path, name: str, *, yes: bool, as_json: bool) -> int:
         policies = user.inline_policies | {KMIP_POLICY_NAME: IDENTITY_POLICY_FOR_KMIP_CLIENTS}
         return Replacement(user, replace(user, policies=tuple(policies.values()), policy_names=tuple(policies)))
 
-    (user, *_), _ = replace_principal(IdentityChange(data, "kmip-restore-policy"), plan, yes=yes)
-    if as_json:
-        print_json({"arn": user.arn, "policy": KMIP_POLICY_NAME})
-    else:
-        print_lines(f"{user.arn} has the policy {KMIP_POLICY_NAME}")
-    former = user.inline_policies.get(KMIP_POLICY_NAME)
+    change = IdentityChange(data, "kmip-restore-policy")
+    (user, *_), _ = replace_principal(change, plan, yes=yes)
+    former, remarks = user.inline_policies.get(KMIP_POLICY_NAME), []
     if former not in {None, IDENTITY_POLICY_FOR_KMIP_CLIENTS}:
-        print_message(f"removed from {user.arn}:", f"policy {KMIP_POLICY_NAME}: {former}")
-    return ExitStatus.DONE
+        remarks.append(Remark(f"removed from {user.arn}:", [f"policy {KMIP_POLICY_NAME}: {former}"]))
+    return Result(
+        report={"arn": user.arn, "policy": KMIP_POLICY_NAME},
+        changed=change.has_changed,
+        lines=[f"{user.arn} {'now' if change.has_changed else 'already'} has the policy {KMIP_POLICY_NAME}"],
+        remarks=remarks,
+    )
 
 
-def revoke_certificates(data: Path, name: str, fingerprint: str | None, *, as_json: bool) -> int:
+def revoke_certificates(data: Path, name: str, fingerprint: str | None) -> Result:
     """Revoke one certificate of a client, or all of them. The user and its objects stay."""
     digest = None if fingerprint is None else _parse_fingerprint(fingerprint)
     change = IdentityChange(data, "kmip-revoke")
     with change.lock() as credentials:
-        user = principals.find_identity(credentials.identities, _resolve_client(credentials.identities, name))
-        credentials.replace_identities(
-            client_certificates.remove_certificates(credentials.identities, user.arn, digest)
-        )
-    revoked = [entry.fingerprint.hex() for entry in user.certificates if digest in (None, entry.fingerprint)]
-    if as_json:
-        print_json({"revoked": revoked})
-    else:
-        print_lines(*[f"revoked {entry}" for entry in revoked])
-    if len(revoked) == len(user.certificates):
-        print_message(f"{user.name[2]} cannot connect any more; its objects stay, and add-client restores its access")
-    return change.status
+        stored = credentials.current
+        user = principals.find_identity(stored.identities, _resolve_client(stored.identities, name))
+        revoked = [entry.fingerprint.hex() for entry in user.certificates if digest in (None, entry.fingerprint)]
+        if revoked:
+            change.save(
+                credentials, identities=client_certificates.remove_certificates(stored.identities, user.arn, digest)
+            )
+    wanted = digest.hex() if digest else None
+    if not revoked and not evidence.has_had_item(data, stored, user, "certificates", wanted):
+        which = f"certificate with the fingerprint {wanted}" if wanted else "certificate"
+        raise evidence.build_unknown_error(f"{user.arn} has no {which}", "kmip", "list-clients")
+    ended = Remark(f"{user.name[2]} cannot connect any more; its objects stay, and add-client restores its access")
+    return Result(
+        report={"revoked": revoked},
+        changed=bool(revoked),
+        lines=[f"revoked {entry}" for entry in revoked]
+        or [f"{wanted or f'every certificate of {name}'} is already revoked"],
+        remarks=[ended] if len(revoked) == len(user.certificates) else [],
+        status=change.status,
+    )
 
 
-def list_clients(data: Path, *, as_json: bool) -> int:
-    """Print every certificate of every client."""
+def list_clients(data: Path) -> Result:
+    """Return every certificate of every client."""
     now, identities = HostClock().now(), read_identity_store(data).identities
     reports = [_build_report(user, certificate, now) for user in identities for certificate in user.certificates]
-    if as_json:
-        print_json(reports)
-        return ExitStatus.DONE
-    table = create_table("client", "account", "expires", "fingerprint")
+    rows = []
     for report in reports:
         expires = f"{report.expires} (expired)" if report.is_expired else report.expires
-        table.add_row(report.client, report.arn.split(":")[4], expires, report.fingerprint)
-    create_console().print(table)
-    return ExitStatus.DONE
+        rows.append([report.client, report.arn.split(":")[4], expires, report.fingerprint])
+    return Result(report=reports, lines=[Table(("client", "account", "expires", "fingerprint"), rows)])
 
 
 def _prepare_certificate(
@@ -322,8 +346,12 @@ def _build_report(user: Identity, certificate: ClientCertificate, now: int) -> C
     )
 
 
-def _print_settings(report: RegistrationReport, paths: Mapping[str, Path]) -> None:
-    print_fields(
+def _describe_client(
+    user: Identity, certificate: ClientCertificate, server: ServerDescription, paths: Mapping[str, Path]
+) -> Result:
+    fields = msgspec.structs.asdict(_build_report(user, certificate, HostClock().now()))
+    report = RegistrationReport(**fields, files=[*map(str, paths.values())], host=server.host, port=server.port)
+    settings = Fields(
         {
             "server": [report.host or ""],
             "port": [str(report.port or "")],
@@ -337,16 +365,17 @@ def _print_settings(report: RegistrationReport, paths: Mapping[str, Path]) -> No
             "expires": [report.expires],
         }
     )
+    return Result(report=report, changed=True, lines=[settings])
 
 
-def _print_missing_certificates(data: Path, server: ServerDescription, chain: bytes) -> None:
+def _explain_missing_certificates(data: Path, server: ServerDescription, chain: bytes) -> Iterator[Remark]:
     if not has_root_in_chain(chain):
-        print_message(f"if the client needs {BUNDLE_FILE}, append the certificates of the CA that issued its own")
+        yield Remark(f"if the client needs {BUNDLE_FILE}, append the certificates of the CA that issued its own")
     if has_rsa_key(chain) and not has_rsa_key(server.certificate) and not read_rsa_certificate(data):
         step = f"have it trust the output of {format_command('kmip', 'add-rsa-certificate')}"
         if get_layout().name is LayoutName.KUBERNETES:
             step = "see docs/how-to/kmip.md#on-kubernetes"
-        print_message(f"if the client cannot use ECDSA, {step}")
+        yield Remark(f"if the client cannot use ECDSA, {step}")
 
 
 def _check_earlier_holder(data: Path, name: str) -> list[str]:
@@ -376,7 +405,9 @@ def _refuse_namesake(data: Path, user: Identity, objects: str, *, has_objects: b
     """Raise ForbiddenError if a user, which has no unique ID if it is new, would get the objects of a removed one."""
     owner = user.account, "user", get_owner_name(user.arn)
     removed = [
-        entry for entry in read_removals(data) if (entry.account, entry.kind, get_owner_name(entry.arn)) == owner
+        entry
+        for entry in evidence.read_removals(data)
+        if (entry.account, entry.kind, get_owner_name(entry.arn)) == owner
     ]
     if removed and all(entry.unique_id != user.unique_id for entry in removed):
         way_back = format_command("principal", "reinstate", user.arn, "--unique-id", removed[-1].unique_id)
@@ -392,13 +423,13 @@ def _refuse_namesake(data: Path, user: Identity, objects: str, *, has_objects: b
     )
 
 
-def _print_next_steps(user: Identity, added: ClientCertificate, server: ServerDescription) -> None:
+def _list_next_steps(user: Identity, added: ClientCertificate, server: ServerDescription) -> Iterator[Remark]:
     if server.port is None:
-        print_message("this host has no KMIP service yet: see docs/how-to/kmip.md")
+        yield Remark("this host has no KMIP service yet: see docs/how-to/kmip.md")
     elif not server.certificate:
-        print_message(f"the KMIP service's certificate cannot be read here, so there is no {CA_CERTIFICATE_FILE}")
+        yield Remark(f"the KMIP service's certificate cannot be read here, so there is no {CA_CERTIFICATE_FILE}")
     if any(certificate != added for certificate in user.certificates):
-        print_message(
+        yield Remark(
             "the client's other certificates stay valid; once it uses the new one: "
             f"{format_command('kmip', 'revoke', user.name[2], '--fingerprint', 'OLD')}"
         )

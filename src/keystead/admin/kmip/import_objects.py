@@ -6,7 +6,7 @@ Keystead already has is compared instead of copied.
 
 import hmac
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Final, Literal, NamedTuple, TypeAlias
@@ -23,8 +23,9 @@ from keystead.core.kmip.key_blocks import KeyBlock
 from keystead.core.kmip.objects import remove_names
 from keystead.core.kmip.ttlv import Item
 from keystead.errors import KmipError, NotFoundError, OperatorError, UsageError
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.coverage import Unread, report_unfinished
+from keystead.host.terminal import ExitStatus
+from keystead.output.coverage import Coverage, Unread
+from keystead.output.result import Dialog, Result
 from keystead.primitives.process_hardening import harden_process
 
 _LOCATE_PAGE_SIZE: Final = 1_000
@@ -35,7 +36,7 @@ _Outcome: TypeAlias = Literal["copied", "present", "destroyed", "failed"]
 
 
 class ObjectReport(msgspec.Struct, frozen=True):
-    """One entry of ``keystead kmip import --json``."""
+    """One of the ``objects`` of ``keystead kmip import --json``."""
 
     id: str
     outcome: _Outcome
@@ -62,8 +63,8 @@ def locate_target(data: Path, address: str | None, authority: Path | None) -> tu
     return address or f"{host}:{server.port}", authority or server.certificate
 
 
-def import_objects(source: ServerAccess, target: ServerAccess, identifiers: Sequence[str], *, as_json: bool) -> int:
-    """Copy these objects, or all that the source lists; return WAITING if some are or may be missing, or differ."""
+def import_objects(source: ServerAccess, target: ServerAccess, identifiers: Sequence[str], dialog: Dialog) -> Result:
+    """Copy these objects, or all that the source lists. The status is 6 if some are or may be missing, or differ."""
     harden_process(strict=False)  # a core dump would put keys on the disk
     with closing(KmipConnection(source)) as old, closing(KmipConnection(target)) as new:
         if old.address == new.address:
@@ -75,24 +76,26 @@ def import_objects(source: ServerAccess, target: ServerAccess, identifiers: Sequ
         for identifier in wanted:
             reports.append(import_object(old, new, identifier))
             if len(reports) % _OBJECTS_PER_PROGRESS_MESSAGE == 0:
-                print_message(f"{len(reports)} of {len(wanted)} objects")
-    if as_json:
-        print_json(reports)
-    else:
-        _print_reports(reports, is_complete=is_complete)
-    return conclude_import(sum(bool(report.problems) for report in reports), len(wanted), is_complete=is_complete)
+                dialog.report_progress(f"{len(reports)} of {len(wanted)} objects")
+    return describe_import(reports, is_complete=is_complete)
 
 
-def conclude_import(failed: int, listed: int, *, is_complete: bool) -> ExitStatus:
-    """Say what an import lacks, and return its exit status; raises OperatorError if no object has arrived."""
+def describe_import(reports: Sequence[ObjectReport], *, is_complete: bool) -> Result:
+    """Say what an import has copied, and what it lacks."""
+    failed, listed = sum(bool(report.problems) for report in reports), len(reports)
     failures = Unread(f"{failed} of {listed} objects failed", "keep the old server; this command can be repeated")
-    if failed == listed:
-        raise OperatorError(failures.what, failures.next_step)
     unlisted = Unread(
         f"the source listed {listed} objects, but cannot confirm that these are all",
         "keep the old server until you have compared that number with its own; name missing objects with --id",
     )
-    return report_unfinished([*([failures] if failed else []), *([] if is_complete else [unlisted])])
+    coverage = Coverage("the import", (), [*([failures] if failed else []), *([] if is_complete else [unlisted])])
+    return Result(
+        report={"objects": reports},
+        changed=any(report.outcome == "copied" for report in reports),
+        lines=list(_format_reports(reports, is_complete=is_complete)),
+        remarks=coverage.list_remarks(),
+        status=ExitStatus.FAILED if failed == listed else coverage.status,
+    )
 
 
 def list_identifiers(source: KmipConnection) -> Listing:
@@ -230,16 +233,15 @@ def _list_differences(target: KmipConnection, reference: Item, expected: Sequenc
     ]
 
 
-def _print_reports(reports: Sequence[ObjectReport], *, is_complete: bool) -> None:
-    for report in reports:
-        verdict = "not copied" if report.outcome == "failed" else "incomplete"
-        for problem in report.problems:
-            print_lines(f"{report.id}: {verdict}: {problem}")
+def _format_reports(reports: Sequence[ObjectReport], *, is_complete: bool) -> Iterator[str]:
     counts = Counter(report.outcome for report in reports)
     missing = f"{counts['failed']} not copied"
     if not is_complete:
         missing = f"{counts['failed']} failed, an unknown number not listed"
-    print_lines(
+    yield (
         f"{counts['copied']} copied and compared, {counts['present']} already here and compared, "
         f"{counts['destroyed']} destroyed at the source, {missing}"
     )
+    for report in reports:
+        verdict = "not copied" if report.outcome == "failed" else "incomplete"
+        yield from (f"{report.id}: {verdict}: {problem}" for problem in report.problems)

@@ -5,6 +5,7 @@ This runs on a trusted machine, not in a pod: a pod that created the service's k
 
 import shlex
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -14,14 +15,16 @@ from msgspec.structs import replace
 from keystead.admin.common import kubernetes
 from keystead.admin.domain import files
 from keystead.admin.iam.principals import read_text
-from keystead.errors import ForbiddenError, NotFoundError, OperatorError
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io
 from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.directory_stamp import hide_from_git
+from keystead.host.output_file import require_unused_path
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.result import Remark, Result
 from keystead.primitives import presence
+from keystead.primitives.certificates import read_subject_names
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.server_certificates import create_server_certificate
@@ -59,13 +62,17 @@ class _ObjectList(msgspec.Struct, frozen=True):
     items: list[_ConfigMap | _Secret]
 
 
-def add_to_kubernetes(source: Path, output: Path, tls_names: Sequence[str], *, as_json: bool) -> int:
-    """Write the new objects and public keys to ``output``, and print the next commands; raises OperatorError."""
+def add_to_kubernetes(source: Path, output: Path, tls_names: Sequence[str]) -> Result:
+    """Write the new objects and public keys to ``output``, and return the next commands; raises OperatorError."""
     settings, front_end_secret = _read_objects(source)
     if f"{_SERVICE}.toml" in settings.data:  # new objects would replace the certificate that clients have pinned
-        raise ForbiddenError(
-            "this installation already has the objects of a KMIP service",
-            f"set kmip.enabled=true, and {pods.ADMISSION_ADVICE}",
+        return Result(
+            report={"objects": None, "public_keys": {}, "next_commands": []},
+            changed=False,
+            headlines=[
+                Remark("this installation already has the objects of a KMIP service, and keeps its certificate")
+            ],
+            remarks=[Remark(f"if the service does not run, set kmip.enabled=true, and {pods.ADMISSION_ADVICE}")],
         )
     namespace = settings.metadata.namespace
     keys = {name: OperatorKey.generate(SystemRandomness(), f"keystead {name}") for name in _PERMISSION_BY_OPERATOR}
@@ -77,23 +84,47 @@ def add_to_kubernetes(source: Path, output: Path, tls_names: Sequence[str], *, a
     output.mkdir(mode=0o700, parents=True, exist_ok=True)
     objects_file = output / _OBJECTS_FILE
     key_files = {name: output / f"{name}.pub" for name in keys}
-    for path in (objects_file, *key_files.values()):
-        if presence.exists(path):
-            raise ForbiddenError(f"{path} already exists", "choose a new directory with --output")
-    content = msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": items})
-    hide_from_git(output, _OBJECTS_FILE)
-    files.write_secret(objects_file, msgspec.json.format(content))
-    for name, path in key_files.items():
-        files.write_output(path, _format_public_key(name, keys[name]))
+    if not presence.exists(objects_file):
+        for path in key_files.values():
+            require_unused_path(path, "choose a new directory with --output")
+        content = msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": items})
+        hide_from_git(output, _OBJECTS_FILE)
+        files.write_secret(objects_file, msgspec.json.format(content))
+    public_keys = _read_public_keys(objects_file, items)
+    missing = [name for name, path in key_files.items() if not presence.exists(path)]
+    for name in missing:
+        files.write_output(key_files[name], public_keys[name])
 
     commands = _list_next_commands(namespace, objects_file, key_files)
-    if as_json:
-        public_keys = {name: str(path) for name, path in key_files.items()}
-        print_json({"objects": str(objects_file), "public_keys": public_keys, "next_commands": commands})
-    else:
-        print_message(f"written: {objects_file}; next, with your operator key, release and chart:")
-        print_lines(*commands)
-    return ExitStatus.DONE
+    paths = {name: str(path) for name, path in key_files.items()}
+    verdict = f"{'written' if missing else 'already written'}: {objects_file}"
+    return Result(
+        report={"objects": str(objects_file), "public_keys": paths, "next_commands": commands},
+        changed=bool(missing),
+        headlines=[Remark(f"{verdict}; next, with your operator key, release and chart:")],
+        lines=commands,
+    )
+
+
+def _read_public_keys(path: Path, expected: list[dict[str, Any]]) -> dict[str, bytes]:
+    """Return the operators' keys from written objects; raises ForbiddenError unless the same command wrote those."""
+    with suppress(msgspec.DecodeError, FormatError, KeyError):
+        found, wanted = (
+            {item.metadata.name: item for item in msgspec.json.decode(text, type=_ObjectList).items}
+            for text in (read_text(path, _MAX_LIST_BYTES), msgspec.json.encode({"items": expected}))
+        )
+        secrets, new_secrets = (
+            {name: item.data for name, item in objects.items() if isinstance(item, _Secret)}
+            for objects in (found, wanted)
+        )
+        names, new_names = (read_subject_names(data[f"{_HOST}-tls"]["tls.crt"]) for data in (secrets, new_secrets))
+        if (
+            names == new_names
+            and found[kubernetes.SETTINGS_CONFIG_MAP_NAME] == wanted[kubernetes.SETTINGS_CONFIG_MAP_NAME]
+        ):
+            file = f"{service_names.OPERATOR_KEY_FILE}.pub"
+            return {_SERVICE: secrets[_HOST][file], _HOST: secrets[f"{_HOST}-link"][file]}
+    raise ForbiddenError(f"{path} already exists, with other objects", "choose a new directory with --output")
 
 
 def _read_objects(source: Path) -> tuple[_ConfigMap, _Secret]:

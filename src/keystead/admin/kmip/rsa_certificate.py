@@ -12,20 +12,19 @@ from keystead.host.config.toml_io import load
 from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.result import Remark, Result
 from keystead.primitives.certificates import extract_certificates, has_rsa_key, read_subject_names
 from keystead.primitives.server_certificates import create_server_certificate, find_anchor
 from keystead.services.kmip.rsa_certificate import locate_rsa_certificate
 
 
-def add_rsa_certificate(data: Path, *, as_json: bool) -> int:
-    """Give the service an RSA certificate unless it has one, and print its authority; raises OperatorError."""
+def add_rsa_certificate(data: Path) -> Result:
+    """Give the service an RSA certificate unless it has one, and return its authority; raises OperatorError."""
     server = describe_server(data)
     if server.host is None:
         raise NotFoundError("there is no KMIP service whose certificate can be read here", "run this on its host")
-    if has_rsa_key(server.certificate):
-        raise ForbiddenError("the KMIP service's certificate is for an RSA key already", "give clients their ca.pem")
-    certificate = read_rsa_certificate(data)
+    certificate = server.certificate if has_rsa_key(server.certificate) else read_rsa_certificate(data)
+    changed = not certificate
     if not certificate:
         if Path(_load_configuration(data).tls_cert).is_relative_to(pods.TLS_DIRECTORY):
             raise ForbiddenError(
@@ -38,12 +37,13 @@ def add_rsa_certificate(data: Path, *, as_json: bool) -> int:
         with act_as_owner(path.parent):
             files.write_secret(path, certificate + key)
     certificate = find_anchor(certificate) or certificate
-    if as_json:
-        print_json({"certificate": certificate.decode()})
-    else:
-        print_lines(*certificate.decode().splitlines())
-    print_message("clients that support only RSA must trust this certificate; all others keep getting the first one")
-    return ExitStatus.DONE
+    verdict = "added an RSA certificate" if changed else "the KMIP service already has an RSA certificate"
+    return Result(
+        report={"certificate": certificate.decode()},
+        changed=changed,
+        headlines=[Remark(f"{verdict}; clients that support only RSA must trust this one")],
+        lines=certificate.decode().splitlines(),
+    )
 
 
 def read_rsa_certificate(data: Path) -> bytes:

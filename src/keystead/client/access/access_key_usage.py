@@ -8,7 +8,6 @@ import msgspec
 from keystead.core.identities.last_used import LastUses
 from keystead.core.identities.principals import LongTermKey
 from keystead.core.identities.session import format_iso_time
-from keystead.host.terminal import print_message
 from keystead.output.formatting import format_elapsed
 
 _IN_USE_MS: Final = 7 * 86_400_000
@@ -57,13 +56,7 @@ class AccessKeyUsage(msgspec.Struct, frozen=True):
         """Return a warning for each of these access keys that a client may still use."""
         # Not "now fail": another host may lack the change.
         return [
-            f"warning: {key.id} may still be in use: {recent_use}; clients that still have it will fail"
+            f"warning: clients that still have {key.id} will fail; {recent_use}"
             for key in deleted
             if (recent_use := self.describe_recent_use(key))
         ]
-
-
-def warn_of_keys_in_use(usage: AccessKeyUsage, deleted: Iterable[LongTermKey]) -> None:
-    """Warn of deleted access keys that clients have used recently."""
-    for warning in usage.list_warnings(deleted):
-        print_message(warning)

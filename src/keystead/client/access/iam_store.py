@@ -3,6 +3,7 @@
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from itertools import accumulate
 from pathlib import Path
 from typing import Any, Final
@@ -13,9 +14,19 @@ from msgspec.structs import replace
 from keystead import errors
 from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.key_lookup import KeyLookup
+from keystead.client.access.key_revocation import ACCESS_KEY_ID_PATTERN
 from keystead.client.access.key_search import search_through_front_end
-from keystead.client.access.profiles import read_certificates
-from keystead.client.access.store import UNREAD_ACCOUNTS, UNREAD_LIMITS, UNREAD_ROLES, Change, KeySearch, Outcome, Part
+from keystead.client.access.profiles import read_certificates, remove_access_key
+from keystead.client.access.store import (
+    UNREAD_ACCOUNTS,
+    UNREAD_LIMITS,
+    UNREAD_ROLES,
+    Change,
+    KeyDeletion,
+    KeySearch,
+    Outcome,
+    Part,
+)
 from keystead.client.connection import read_profile, require_configured_endpoint
 from keystead.client.iam_client import IamClient, verify_identity_endpoint
 from keystead.client.kms_client import KmsClient, build_credentials
@@ -193,6 +204,48 @@ class IamStore:
             return error.code == "InvalidClientTokenId"
         return False
 
+    def name_installation(self) -> str:
+        """Return the identity service's URL."""
+        return self._iam.endpoint
+
+    def find_removed_principal(self, _name: str) -> Identity | None:
+        """Return none, because IAM does not tell."""
+        return None
+
+    def may_be_access_key(self, word: str) -> bool:
+        """Judge by the form, because IAM hides the access keys of other accounts."""
+        return ACCESS_KEY_ID_PATTERN.fullmatch(word) is not None
+
+    def delete_access_keys(self, key_ids: Sequence[str]) -> KeyDeletion:
+        """Delete access keys of the account's users. IAM does not tell a deleted one from one that never existed."""
+        owners = {key_id: self._find_owner(key_id) for key_id in key_ids}
+        keys = [key for owner in owners.values() for key in owner.keys if key.id in owners]
+        warnings = self.read_usage(set(keys)).list_warnings(dict.fromkeys(keys))
+        outcomes = [
+            self.apply(Change(arn=owners[key_id].arn, event="revoke", decide=partial(remove_access_key, key_id)))
+            for key_id in sorted(owners, key=self._profile.credentials.access_key.__eq__)  # the caller's own is last
+        ]
+        if not all(outcome.has_asked_other_hosts for outcome in outcomes):
+            warnings.append("not checked: whether every host has the change")
+        arns = {key_id: owner.arn for key_id, owner in owners.items()}
+        return KeyDeletion(arns, warnings, self._iam.endpoint, max(outcome.status for outcome in outcomes))
+
+    def _find_owner(self, key_id: str) -> Identity:
+        on_host = f"on the host, run: {format_remote_command('access', 'revoke', key_id)}"
+        try:
+            name = self._iam.request("GetAccessKeyLastUsed", AccessKeyId=key_id).get("UserName")
+        except errors.ServiceError as error:
+            if error.code != "AccessDenied":
+                raise _convert_error(error) from None
+            raise errors.NotFoundError(
+                f"nothing was revoked, because your account has no access key {key_id} that you may look up",
+                f"it may already be gone, be mistyped, or belong to another account; to find out, {on_host}",
+                details=("the lookup needs the permission iam:GetAccessKeyLastUsed",),
+            ) from None
+        if not name:
+            raise errors.ForbiddenError(f"nothing was revoked, because {key_id} belongs to the root user", on_host)
+        return self.read_identities(f"user/{name}", "access keys")[-1]
+
     def apply(self, change: Change) -> Outcome:
         """Read the principal again, decide, and send the difference."""
         identities = self.read_identities(change.arn, *self._needed)
@@ -207,7 +260,9 @@ class IamStore:
             steps.append(_CREATE_ACCESS_KEY)  # last, so that no later failure loses its secret
         created = self._send_steps(before, steps).get("AccessKey", {})
         key = AccessKey(created.get("AccessKeyId", ""), created.get("SecretAccessKey", "").encode())
-        outcome = Outcome(before, key, self._iam.endpoint, is_remote=True, has_asked_other_hosts=False)
+        outcome = Outcome(
+            before, key, self._iam.endpoint, is_remote=True, has_asked_other_hosts=False, has_changed=bool(steps)
+        )
         # Also if nothing has changed: an administrator may repeat a command to see whether it has arrived.
         return self._confirm(outcome) if change.is_revocation else outcome
 

@@ -49,6 +49,7 @@ class StoredGrant(msgspec.Struct, frozen=True):
     installation: str
     files: Mapping[str, object]
     """The members of the report that name the new profile."""
+    has_changed: bool = True
 
 
 class Revocation(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,31 +83,31 @@ def describe_grant(grant: StoredGrant, around: Surroundings, notes: Iterable[Rem
         outlook = "will not" if is_blocked else "may not"
         problems = [f"{obstacle.problem} ({format_resource(obstacle.key, {})})" for obstacle in obstacles]
         remarks.append(Remark(f"warning: the jobs are stored, but {outlook} work as granted:", problems))
-    remarks.append(_build_verdict(f"granted to {identity.arn} at {grant.installation}", format_access(granted, {})))
+    verdict = f"{'granted' if grant.has_changed else 'already granted'} to {identity.arn} at {grant.installation}"
     # What --iam can never read is in the help, and the verdict does not say that the jobs work.
     policies = [part for part in around.left_out if part not in {UNREAD_ROLES, UNREAD_LIMITS}]
     if unchecked := msgspec.structs.replace(around, left_out=policies).list_unknown():
         remarks.append(Remark("whether the jobs work was not fully checked:", unchecked))
+    if grant.has_changed:
+        remarks += [*_explain_reencrypt_job(granted), *_explain_missing_trust(identity)]
     report = {"principal": identity.arn, "installation": grant.installation, **_build_json("granted", granted)}
     return Result(
         report={**report, **grant.files, "obstacles": obstacles, "unknown": unknown},
-        remarks=[*remarks, *_explain_reencrypt_job(granted), *notes],
+        changed=grant.has_changed,
+        lines=_format_verdict(verdict, format_access(granted, {})),
+        remarks=[*remarks, *notes],
         status=ExitStatus.WAITING if is_blocked else ExitStatus.DONE,
     )
 
 
-def _build_verdict(text: str, items: Sequence[str]) -> Remark:
+def _format_verdict(text: str, items: Sequence[str]) -> list[str]:
     if len(items) > _MAX_ITEMS_IN_VERDICT:
-        return Remark(f"{text}:", items)
-    return Remark(f"{text}: {'; '.join(items)}")
+        return [f"{text}:", *(f"  {item}" for item in items)]
+    return [f"{text}: {'; '.join(items)}"]
 
 
-def explain_credentials(identity: Identity, name: str) -> Iterator[Remark]:
-    """Say how a principal that got no new profile signs in."""
-    if identity.kind == "user":
-        issue = format_command("access", "issue", name)
-        yield Remark(f"the user's access key stays valid; for another one, run: {issue}")
-    elif not identity.trust or json.loads(identity.trust) == json.loads(EMPTY_TRUST_POLICY):
+def _explain_missing_trust(identity: Identity) -> Iterator[Remark]:
+    if identity.kind == "role" and json.loads(identity.trust or EMPTY_TRUST_POLICY) == json.loads(EMPTY_TRUST_POLICY):
         yield Remark("nobody can assume this role yet; see docs/how-to/assume-a-role.md")
 
 
@@ -136,7 +137,7 @@ def describe_revocation(
     warnings = list(_warn_of_other_access(revocation, remaining.roles, around))
     gaps = list(_list_gaps(revocation, around))
     caveat = _summarize_remaining(revocation, remaining, is_uncertain=bool(warnings or gaps))
-    remarks = list(_describe_revoked(revocation, deleted, names))
+    remarks: list[Remark] = []
     doubts = [] if revocation.is_total else list(_list_doubts(revocation, around, evidence))
     is_trusted = bool(remaining.roles) or _may_keep_certificates(revocation)
     is_open = is_trusted or is_still_allowed(remaining) if revocation.is_total else bool(doubts)
@@ -164,6 +165,8 @@ def describe_revocation(
     report |= {"also_removed": _list_other_removals(revocation), "doubts": doubts}
     return Result(
         report={**report, "sessions_not_ended": open_sessions, "coverage": coverage, "remaining_access": remaining},
+        changed=revocation.outcome.has_changed,
+        lines=list(_describe_revoked(revocation, deleted, names)),
         remarks=[*remarks, *warnings, *_explain_reencrypt_job(revocation.kept), *notes],
         status=max(status, revocation.outcome.status),
     )
@@ -276,27 +279,24 @@ def _list_own_sources(access: PrincipalAccess) -> list[str]:
     return [f"allowed by {source}" for source in sources if not source.startswith(ASSUMED_POLICY_NAME)]
 
 
-def _describe_revoked(revocation: Revocation, deleted: Sequence[str], names: Mapping[str, str]) -> Iterator[Remark]:
+def _describe_revoked(revocation: Revocation, deleted: Sequence[str], names: Mapping[str, str]) -> Iterator[str]:
     installation = revocation.outcome.installation
     arn, revoked, unread = revocation.outcome.before.arn, revocation.revoked, revocation.coverage.unread
     if unread:
-        reasons = [f"{place.what}; {place.next_step}" for place in unread]
-        yield Remark(f"the revocation at {installation} is not complete, so {arn} may keep its access", reasons)
+        yield f"the revocation at {installation} is not complete, so {arn} may keep its access"
+        yield from (f"  {place.what}; {place.next_step}" for place in unread)
     lines = [
         *format_access(revoked, names),
         *(f"access key {key}" for key in deleted),
         *_list_other_removals(revocation),
     ]
     if lines:
-        yield _build_verdict(f"revoked from {arn} at {installation}", lines)
+        yield from _format_verdict(f"revoked from {arn} at {installation}", lines)
     matched = {name for scope, jobs in revoked.items() for name in (scope.resource, *jobs)}
     unmatched = [option for option in (*revocation.keys, *revocation.jobs) if option not in matched]
     if not unread and (unmatched or not lines):
         selection = format_jobs(unmatched or ["any key"], revocation.context)
-        yield Remark(
-            f"keystead access had granted {arn} nothing for {selection} at {installation}",
-            [f"see {format_command('access', 'list', arn)}"],
-        )
+        yield f"keystead access had granted {arn} nothing for {selection} at {installation}"
 
 
 def _warn_of_other_access(revocation: Revocation, roles: Sequence[str], around: Surroundings) -> Iterator[Remark]:

@@ -9,14 +9,22 @@ from typing import Final
 import msgspec
 
 from keystead import errors
-from keystead.client.access import job_results
+from keystead.client.access import job_results, key_revocation
 from keystead.client.access.effects import DESTROYED, Surroundings, fetch_keys, is_single_key
 from keystead.client.access.job_results import format_access, format_jobs, format_resource
 from keystead.client.access.key_lookup import KeyLookup, fetch_alias_arns, fetch_key_names
 from keystead.client.access.named_access import Evidence, NamedAccess, NamedAccessCheck
 from keystead.client.access.principal_names import find_principal, format_principal, warn_of_similar_names
-from keystead.client.access.profiles import build_json_of_files, explain_profile, issue_profile, write_profile
+from keystead.client.access.profiles import (
+    build_json_of_files,
+    delete_unsaved_access_key,
+    describe_existing_profile,
+    ensure_profile,
+    explain_profile,
+    write_profile,
+)
 from keystead.client.access.store import AccessStore, Change
+from keystead.client.access.unfinished_profile import find_interrupted_period
 from keystead.core.access.keys import KeyFacts
 from keystead.core.identities import access_jobs, principals
 from keystead.core.identities.access_jobs import (
@@ -63,7 +71,7 @@ def grant_access(
 ) -> Result:
     """Let a principal do jobs, creating it if needed. A user without an access key also gets a profile."""
     if output is not None and not (options.keys or options.jobs or context):
-        return issue_profile(store, name, output)
+        return ensure_profile(store, name, output)
     access_jobs.check_context(context, options.jobs)
     identities = store.read_identities(name, "inline policies", "access keys")
     arn = _expand_principal(identities, name)
@@ -75,32 +83,36 @@ def grant_access(
         )
     lookup = store.open_lookup(existing.account)
     granted = _choose_jobs(options, context, lookup)
-    if output is None and existing.kind == "user" and not any(key.active for key in existing.keys):
-        output = Path(f"{existing.name[2]}.profile")
+    path = output or Path(f"{existing.name[2]}.profile")
     held = access_jobs.read_access(existing)
-    if output is not None and not options.jobs:  # new credentials must not widen the jobs that someone has chosen
+    is_about_profile = output is not None or _lacks_access_key(existing) or find_interrupted_period(path)
+    if is_about_profile and not options.jobs:  # new credentials must not widen the jobs that someone has chosen
         kept, _ = _split_access(held, [scope.resource for scope in granted], (), context)
         kept_resources = {scope.resource for scope in kept}
         granted = kept | {scope: jobs for scope, jobs in granted.items() if scope.resource not in kept_resources}
     _refuse_pointless_limits(arn, held, granted, store)
     _refuse_erasing_by_creator(_add_jobs(granted, existing), granted, options.keys)
     change = Change(arn=arn, event="grant-access", decide=partial(_add_jobs, granted), may_create=True)
-    notes = list(warn_of_similar_names(identities, existing))
-    files: dict[str, object]
-    if output is None:
-        outcome = store.apply(change)
-        files = {"profile": None, "files": []}
-        notes += job_results.explain_credentials(existing, name)
-    else:
-        profile, outcome = write_profile(store, output, lookup.region, change)
-        files = build_json_of_files(output, profile)
-        notes += explain_profile(output, profile)
+    existing, notes = delete_unsaved_access_key(store, existing, path)
+    files: dict[str, object] = {"profile": None, "files": []}
+    if _lacks_access_key(existing) or (output is not None and existing.kind != "user"):  # a role is refused there
+        profile, outcome = write_profile(store, path, lookup.region, change, existing)
+        files = build_json_of_files(path, profile)
+        notes += explain_profile(path, profile)
         notes += job_results.describe_earlier_holder(existing, granted)
+    else:
+        outcome = store.apply(change)
+        if output is not None:
+            files, notes = describe_existing_profile(existing, name, output)
+    notes += warn_of_similar_names(identities, existing)
     around = _read_surroundings(store, change.decide(existing), [scope.resource for scope in granted], lookup.region)
     identity = principals.find_identity(tuple(around.directory.list_identities(())), arn)
-    return job_results.describe_grant(
-        job_results.StoredGrant(identity, granted, outcome.installation, files), around, notes
-    )
+    stored = job_results.StoredGrant(identity, granted, outcome.installation, files, outcome.has_changed)
+    return job_results.describe_grant(stored, around, notes)
+
+
+def _lacks_access_key(identity: Identity) -> bool:
+    return identity.kind == "user" and not any(key.active for key in identity.keys)
 
 
 def _read_surroundings(store: AccessStore, changed: Identity, resources: Iterable[str], region: str) -> Surroundings:
@@ -230,10 +242,35 @@ def _build_table(reports: list[AccessReport], identities: Identities, store: Acc
     return Table(("principal", "key", "may", "access keys"), rows)
 
 
-def revoke_access(store: AccessStore, name: str, options: AccessOptions, context: ContextPairs) -> Result:
-    """Take some jobs away from a principal. If nothing selects some, end all of its access."""
+def revoke_access(store: AccessStore, names: list[str], options: AccessOptions, context: ContextPairs) -> Result:
+    """Delete access keys, or take access from one principal."""
+    others = [name for name in names if not key_revocation.names_access_key(store, name)]
+    if others and len(names) > 1:
+        raise errors.UsageError(
+            f"nothing was revoked, because {others[0]} is not the ID of an access key",
+            "name either one user or role, or only access keys",
+        )
+    if not others:
+        if options.keys or options.jobs or context:
+            raise errors.UsageError(
+                "nothing was revoked, because an access key can only be revoked whole",
+                "omit --key, --job and --context, or name its user",
+            )
+        return key_revocation.revoke_access_keys(store, names)
+    (name,) = names
     identities = store.read_identities(name)
-    identity = find_principal(identities, _expand_principal(identities, name))
+    arn = _expand_principal(identities, name)
+    if all(known.arn != arn for known in identities) and (removed := store.find_removed_principal(name)):
+        place = store.name_installation()
+        report = {"principal": removed.arn, "installation": place, "revoked": {}, "deleted_access_keys": []}
+        return Result(report=report, changed=False, lines=[f"{removed.arn} is already removed at {place}"])
+    return _revoke_from_principal(store, identities, find_principal(identities, arn), options, context)
+
+
+def _revoke_from_principal(
+    store: AccessStore, identities: Identities, identity: Identity, options: AccessOptions, context: ContextPairs
+) -> Result:
+    """Take some jobs away from a principal. If nothing selects some, end all of its access."""
     lookup = store.open_lookup(identity.account)
     wanted, unresolved = _resolve_revoked_keys(options, identity, lookup)
     usage = store.read_usage(identity.keys)

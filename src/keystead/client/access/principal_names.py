@@ -28,7 +28,9 @@ def find_principal(identities: Identities, name: str) -> Identity:
     except NotFoundError as error:
         wanted = name.rpartition("/")[2].lower()
         similar = " or ".join(identity.arn for identity in identities if identity.name[2].lower() == wanted)
-        advice = f"did you mean {similar}?" if similar else f"see {format_command('access', 'list')}"
+        advice = (
+            f"did you mean {similar}?" if similar else f"it may already be gone; see {format_command('access', 'list')}"
+        )
         raise NotFoundError(error.problem, advice) from None
 
 

@@ -15,6 +15,7 @@ from keystead.client.access.access_key_usage import AccessKeyUsage
 from keystead.client.access.key_lookup import KeyLookup
 from keystead.client.access.principal_names import find_principal
 from keystead.client.access.store import AccessStore, Change, Outcome
+from keystead.client.access.unfinished_profile import find_interrupted_period, mark_unfinished, remove_note
 from keystead.client.profile import LOOPBACK_HOSTS
 from keystead.client.profile_file import Profile, format_profile_file, parse_profile_file
 from keystead.client.profile_overrides import format_switch_command, warn_of_installed_access_key
@@ -46,14 +47,54 @@ def issue_profile(store: AccessStore, name: str, output: Path | None) -> Result:
     now = HostClock().now()
     output = output or Path(f"{user.name[2]}-{datetime.fromtimestamp(now // 1000, UTC).date()}.profile")
     lookup = store.open_lookup(user.account, store.region or _find_region(user))
-    profile, outcome = write_profile(store, output, lookup.region, Change(arn=user.arn, event="key"))
+    profile, outcome = write_profile(store, output, lookup.region, Change(arn=user.arn, event="key"), user)
     verdict = f"{name} has the new access key {profile.access_key_id} at {outcome.installation}"
     if user.keys:
         verdict += f"; once all clients use it, run: {retire}"
-    remarks = [Remark(verdict), *_warn_if_unreachable(lookup)]
-    remarks += explain_profile(output, profile, replaces=bool(user.keys))
+    remarks = [*_warn_if_unreachable(lookup), *explain_profile(output, profile, replaces=bool(user.keys))]
     report = {"principal": user.arn, "installation": outcome.installation, "access_key": profile.access_key_id}
-    return Result(report=report | build_json_of_files(output, profile), remarks=remarks)
+    return Result(report=report | build_json_of_files(output, profile), changed=True, lines=[verdict], remarks=remarks)
+
+
+def ensure_profile(store: AccessStore, name: str, output: Path) -> Result:
+    """Write the profile of an existing user, unless it has an access key."""
+    user, notes = delete_unsaved_access_key(store, _find_user(store.read_identities(name, "access keys"), name), output)
+    key_ids = [key.id for key in user.keys if key.active]
+    if not key_ids:
+        result = issue_profile(store, name, output)
+        return replace(result, remarks=[*notes, *result.remarks])
+    files, remarks = describe_existing_profile(user, name, output)
+    installation = store.name_installation()
+    return Result(
+        report={"principal": user.arn, "installation": installation, "access_key": key_ids[-1], **files},
+        changed=False,
+        lines=[f"{name} already has the access key {key_ids[-1]} at {installation}"],
+        remarks=remarks,
+    )
+
+
+def delete_unsaved_access_key(store: AccessStore, user: Identity, path: Path) -> tuple[Identity, list[Remark]]:
+    """Delete the access key that an interrupted command created for this file. Return the user without it."""
+    period = find_interrupted_period(path)
+    active = [key for key in user.keys if key.active]
+    if len(active) != 1 or active[0].created not in period:
+        return user, []
+    key_id, usage = active[0].id, store.read_usage(active)
+    if key_id in usage.uses:
+        return user, []
+    store.apply(Change(arn=user.arn, event="revoke", decide=partial(remove_access_key, key_id)))
+    note = Remark(f"deleted the access key {key_id}, which an interrupted command had created and not saved")
+    return remove_access_key(key_id, user), [note]
+
+
+def describe_existing_profile(user: Identity, name: str, path: Path) -> tuple[dict[str, object], list[Remark]]:
+    """Return the report's members and the remarks for a user that gets no new profile, because it has an access key."""
+    profile, key_ids = _read_profile(path), [key.id for key in user.keys if key.active]
+    if profile is not None and profile.access_key_id in key_ids:
+        return build_json_of_files(path, profile), []
+    issue = format_command("access", "issue", name, *(() if presence.exists(path) else ("--output", path)))
+    remark = Remark(f"did not write {path}, because {name} has the access key {key_ids[-1]}; for another, run: {issue}")
+    return {"profile": None, "files": []}, [remark]
 
 
 def _find_region(user: Identity) -> str | None:
@@ -78,9 +119,12 @@ def retire_access_key(store: AccessStore, name: str, dialog: Dialog, *, confirme
     user = _find_user(store.read_identities(name, "access keys"), name)
     if len(user.keys) == 1 and store.list_deleted_access_keys(user):
         (kept,) = user.keys
+        outcome = store.apply(Change(arn=user.arn, event="revoke"))  # which asks whether every host has the deletion
         return Result(
-            report={"principal": user.arn, "retired": None, "kept": kept.id},
-            remarks=[Remark(f"nothing to retire: {name} has only {kept.id}, and its earlier access key is deleted")],
+            report={"principal": user.arn, "installation": outcome.installation, "retired": None, "kept": kept.id},
+            changed=False,
+            lines=[f"nothing to retire: {name} has only {kept.id}, and its earlier access key is deleted"],
+            status=outcome.status,
         )
     old, new = _order_access_keys(user, name)
     usage = store.read_usage(user.keys)
@@ -93,13 +137,14 @@ def retire_access_key(store: AccessStore, name: str, dialog: Dialog, *, confirme
     def keep_new_key(current: Identity) -> Identity:
         if current.keys != user.keys:
             raise errors.OperatorError(f"the access keys of {name} have changed meanwhile", "check them, and try again")
-        return _remove_access_key(old.id, current)
+        return remove_access_key(old.id, current)
 
     outcome = store.apply(Change(arn=user.arn, event="revoke", decide=keep_new_key))
     installation = outcome.installation
     return Result(
         report={"principal": user.arn, "installation": installation, "retired": old.id, "kept": new.id},
-        remarks=[Remark(f"deleted the access key {old.id} of {name} at {installation}, and kept {new.id}")],
+        changed=True,
+        lines=[f"deleted the access key {old.id} of {name} at {installation}, and kept {new.id}"],
         status=outcome.status,
     )
 
@@ -141,18 +186,24 @@ def _find_user(identities: Identities, name: str) -> Identity:
     return identity
 
 
-def _remove_access_key(key_id: str, user: Identity) -> Identity:
+def remove_access_key(key_id: str, user: Identity) -> Identity:
+    """Return the user without an access key."""
     return replace(user, keys=tuple(key for key in user.keys if key.id != key_id))
 
 
-def write_profile(store: AccessStore, path: Path, region: str, change: Change) -> tuple[Profile, Outcome]:
+def write_profile(
+    store: AccessStore, path: Path, region: str, change: Change, user: Identity
+) -> tuple[Profile, Outcome]:
     """Make a change together with a new access key, and write its profile; raises OperatorError."""
     profile = store.prepare_profile(change.arn.rpartition("/")[2], region)
-    overwrite = _is_revoked_profile(store, path, profile)
+    overwrite = bool(find_interrupted_period(path)) or _is_revoked_profile(store, path, profile)
     try:
         with ExitStack() as files:
             # The files are opened first, so that a wrong path creates no access key whose secret nobody has.
             advice = "choose another file with --output"
+            if not any(key.active for key in user.keys):
+                files.enter_context(mark_unfinished(path, overwrite=overwrite))
+                overwrite = True
             file = files.enter_context(create_output_file(path, overwrite=overwrite, advice=advice))
             if profile.certificates:
                 ca_file = create_output_file(_locate_ca_bundle(path), overwrite=True, advice=advice)
@@ -163,8 +214,11 @@ def write_profile(store: AccessStore, path: Path, region: str, change: Change) -
             file.write(format_profile_file(profile, _locate_ca_bundle(path)).encode())
     except errors.OperatorError as error:
         if not profile.access_key_id:
+            if not isinstance(error, errors.UnreachableError):
+                remove_note(path)
             raise
-        store.apply(Change(arn=change.arn, event="revoke", decide=partial(_remove_access_key, profile.access_key_id)))
+        store.apply(Change(arn=change.arn, event="revoke", decide=partial(remove_access_key, profile.access_key_id)))
+        remove_note(path)
         problem = f"{error.problem}, so the new access key was deleted again; any new jobs remain"
         raise errors.OperatorError(problem, f"{error.next_step}, and repeat the command") from None
     return profile, outcome
@@ -212,13 +266,17 @@ def build_json_of_files(path: Path, profile: Profile) -> dict[str, object]:
 
 def _is_revoked_profile(store: AccessStore, path: Path, new: Profile) -> bool:
     """Return whether a file is the user's profile for this host, with an access key that has been deleted."""
-    try:
-        profile = parse_profile_file(read_file(path).decode()) if presence.is_file(path) else None
-    except errors.OperatorError, errors.FormatError, UnicodeDecodeError:
-        return False
+    profile = _read_profile(path)
     if profile is None or (profile.name, profile.endpoint) != (new.name, new.endpoint):
         return False
     return store.is_revoked(profile)
+
+
+def _read_profile(path: Path) -> Profile | None:
+    try:
+        return parse_profile_file(read_file(path).decode()) if presence.is_file(path) else None
+    except errors.OperatorError, errors.FormatError, UnicodeDecodeError:
+        return None
 
 
 def _locate_ca_bundle(profile: Path) -> Path:

@@ -1,6 +1,6 @@
 """What the access commands need from the place where principals are stored."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, Literal, Protocol, TypeAlias
 
 import msgspec
@@ -71,6 +71,17 @@ class Outcome(msgspec.Struct, frozen=True):
     """Whether the command has named any host that lacks the change."""
     status: ExitStatus = ExitStatus.DONE
     """``WAITING`` if another host has not confirmed the change."""
+    has_changed: bool = True
+
+
+class KeyDeletion(msgspec.Struct, frozen=True):
+    """The result of deleting access keys by their IDs."""
+
+    owners: Mapping[str, str]
+    """The principal of each deleted access key. The others were deleted before."""
+    warnings: Sequence[str]
+    installation: str
+    status: ExitStatus
 
 
 class AccessStore(Protocol):
@@ -114,6 +125,18 @@ class AccessStore(Protocol):
 
     def is_revoked(self, profile: Profile) -> bool:
         """Return whether the access key of a profile is known to be revoked."""
+
+    def name_installation(self) -> str:
+        """Return where changes are made: a URL, a data directory or a namespace."""
+
+    def find_removed_principal(self, name: str) -> Identity | None:
+        """Return the principal of this name if it is known to be removed."""
+
+    def may_be_access_key(self, word: str) -> bool:
+        """Return whether a word is the ID of a present or former access key, or cannot be told from one."""
+
+    def delete_access_keys(self, key_ids: Sequence[str]) -> KeyDeletion:
+        """Delete access keys. If one is neither present nor known to be deleted, delete none."""
 
     def apply(self, change: Change) -> Outcome:
         """Make a change. If only a part of it is made, the error says which."""

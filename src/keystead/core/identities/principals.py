@@ -216,7 +216,7 @@ def require_room_for_access_key(identity: Identity) -> None:
         )
     if len(identity.keys) >= MAX_ACCESS_KEYS:
         raise ForbiddenError(
-            f"{identity.arn} has {MAX_ACCESS_KEYS} access keys already", "revoke one with `keystead principal revoke`"
+            f"{identity.arn} has {MAX_ACCESS_KEYS} access keys already", "revoke one with `keystead access revoke`"
         )
 
 
@@ -235,7 +235,7 @@ def remove_identity(identities: Identities, name: str) -> Identities:
     if removed is identities[0]:
         raise ForbiddenError(
             "the root user of the first account, which Keystead created during setup, cannot be removed",
-            "revoke its access keys with `keystead principal revoke`",
+            "revoke its access keys with `keystead access revoke`",
         )
     remaining = tuple(identity for identity in identities if identity is not removed)
     others = [identity.arn for identity in remaining if identity.account == removed.account]

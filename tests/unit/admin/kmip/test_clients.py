@@ -142,7 +142,7 @@ def test_adding_a_client_keeps_user_settings_and_updating_the_user_keeps_certifi
         (("add-client", "two words", "--output", "new"), "not a root user, user or role"),
         (("add-client", "n" * 65, "--output", "new"), "not a valid name"),
         (("add-client", "NAS", "--output", "new"), "differs only in case"),
-        (("add-client", "nas", "--output", "new"), "already a KMIP client"),
+        (("add-client", "nas", "--certificate", "certificate.pem"), "already a KMIP client"),
         (("add-client", "other"), "needs a certificate"),
         (("add-client", "other", "--output", "nas"), "already exists"),
         (("add-client", "other", "--output", "half"), "already exists"),

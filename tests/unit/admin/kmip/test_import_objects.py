@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from keystead.admin.kmip.import_objects import conclude_import, import_object, list_identifiers
+from keystead.admin.kmip.import_objects import ObjectReport, describe_import, import_object, list_identifiers
 from keystead.core.kmip import importing, messages, ttlv
 from keystead.core.kmip.attributes import Attribute
 from keystead.core.kmip.constants import Operation, Reason, State, Tag
@@ -86,9 +86,10 @@ def test_a_list_that_may_be_incomplete_is_an_error(options):
         list_identifiers(ListingServer(**options))
 
 
-@pytest.mark.parametrize(("failed", "is_complete", "status"), [(0, True, 0), (0, False, 6), (1, True, 6)])
+@pytest.mark.parametrize(("failed", "is_complete", "status"), [(0, True, 0), (0, False, 6), (1, True, 6), (2, True, 1)])
 def test_only_a_whole_import_succeeds(failed, is_complete, status):
-    assert conclude_import(failed, 2, is_complete=is_complete) == status
+    reports = [ObjectReport("a", "failed", ["lost"])] * failed + [ObjectReport("b", "copied")] * (2 - failed)
+    assert describe_import(reports, is_complete=is_complete).status == status
 
 
 def test_an_empty_source_is_an_error():

@@ -4,6 +4,7 @@ import json
 import stat
 from base64 import b64decode
 from pathlib import Path
+from subprocess import CompletedProcess
 
 import pytest
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from keystead.host.terminal import ExitStatus
 from keystead.primitives.certificates import read_subject_names
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.server_certificates import create_server_certificate
+from tests.twice import run_twice
 from tests.unit.example_pods import INSTALLATION, POD_SERVICES, SETTINGS
 
 WITH_KMIP = replace(SETTINGS, has_database_credentials=True, most_keys=500, request_quotas=("KmipChanges=7",))
@@ -79,13 +81,27 @@ def test_the_secrets_have_the_keys_that_the_printed_commands_approve(capsys):
     assert stat.S_IMODE((OUTPUT / "keystead.json").stat().st_mode) == 0o600
 
 
+def test_the_objects_are_written_once(capsys):
+    def run(*words):
+        capsys.readouterr()
+        return CompletedProcess(words, run_cli(list(words)), *capsys.readouterr())
+
+    create_installation(WITHOUT_KMIP)
+    run_twice(run, "kmip add-to-kubernetes", "objects", "--output", OUTPUT)
+
+
 def test_existing_keys_and_certificates_are_never_replaced(capsys):
     create_installation(WITH_KMIP)
-    assert add_service() == ExitStatus.REFUSED
+    assert add_service() == ExitStatus.DONE
     assert "already has" in capsys.readouterr().err
     assert not OUTPUT.exists()
     create_installation(WITHOUT_KMIP)
     assert add_service() == ExitStatus.DONE
+    written = {path: path.read_bytes() for path in OUTPUT.iterdir()}
+    (OUTPUT / "kmip.pub").unlink()
+    assert add_service("--kmip-tls-name", "other.example") == ExitStatus.REFUSED
+    assert add_service() == ExitStatus.DONE
+    assert {path: path.read_bytes() for path in OUTPUT.iterdir()} == written
     (OUTPUT / "keystead.json").unlink()
     assert add_service() == ExitStatus.REFUSED
     assert not (OUTPUT / "keystead.json").exists()

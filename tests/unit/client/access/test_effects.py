@@ -27,7 +27,7 @@ def surround(key, *identities, root=ROOT, left_out=()):
 
 
 def list_lines(result):
-    return [line for remark in result.remarks for line in (remark.text, *remark.details)]
+    return [*result.lines, *(line for remark in result.remarks for line in (remark.text, *remark.details))]
 
 
 def grant(key, user=USER, jobs=DECRYPT, **others):

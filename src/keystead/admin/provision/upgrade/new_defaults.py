@@ -17,6 +17,7 @@ from keystead.errors import OperatorError
 from keystead.host.advice import format_command
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.terminal import keep_output_clear, print_message
+from keystead.output.printing import print_result
 from keystead.primitives import presence
 
 LEVEL_OF_NEW_DEFAULTS: Final = 12
@@ -73,6 +74,6 @@ def replace_legacy_key(data: Path) -> None:
             store = open_identity_store(disk)
         if store.identities and not store.has_rotatable_keys:
             with keep_output_clear():
-                replace_keys(data, (), end_sessions=False, as_json=False)
+                print_result(replace_keys(data, (), end_sessions=False))
     except (OperatorError, OSError) as error:
         print_message(f"the identity store's keys were not examined: {error}", f"see {format_command('status')}")

@@ -160,7 +160,7 @@ def _advise_identity_store(_secret: Secret, _survey: Survey) -> Advice:
 
 
 def _advise_access_key(secret: Secret, survey: Survey) -> Advice:
-    commands = [format_command("principal", "revoke", secret.id)]
+    commands = [format_command("access", "revoke", secret.id)]
     stored = endpoint.read_credentials(survey.data)
     if stored is not None and stored.access_key_id == secret.id:  # the stored key cannot be revoked
         commands.insert(0, shlex.join(("rm", str(survey.data / data_directory.CREDENTIALS_FILE))))

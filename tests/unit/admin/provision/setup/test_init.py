@@ -183,7 +183,7 @@ def read_root_keys(data: Path) -> dict[str, str]:
 def test_production_gets_a_new_root_key_in_a_private_file(root: Path, capsys, *, as_json: bool) -> None:
     """Also the trial's earlier key ends, which its credentials file no longer has. No secret is printed."""
     state = root / "var" / "lib" / "keystead"
-    create_access_key(state / INSTALL_STAGING_DIRECTORY, "root", as_json=True)
+    create_access_key(state / INSTALL_STAGING_DIRECTORY, "root")
     trial_keys = read_root_keys(state / INSTALL_STAGING_DIRECTORY)
     capsys.readouterr()
     assert run_init(root, as_json=as_json) == 0
