@@ -83,9 +83,9 @@ def test_a_deletion_that_was_held_for_weeks_is_undone_with_a_signers_consent(tmp
             run("access", "grant", "role/app", "--key", "pay*", "--data", data)
             revocation = run(
                 "access", "revoke", "role/app", "--key", "payroll", "--data", data, status=ExitStatus.WAITING
-            ).stderr
-            assert f"nothing for {arn}" in revocation
-            assert "not destroyed yet" in revocation
+            )
+            assert f"nothing for {arn}" in revocation.stdout
+            assert "not destroyed yet" in revocation.stderr
 
             assert get_outcome(owner.encrypt, KeyId="alias/payroll", Plaintext=b"x") == "NotFoundException"
             wait_until(lambda: f"{key} is held or pending deletion, but a client asked for it" in read_status())

@@ -87,8 +87,8 @@ def test_an_interrupted_grant_is_finished_by_repeating_it(run, user, way, monkey
 
 
 def test_access_ends_once(run, user):
-    run("access", "grant", user, "--job", "view", "--job", "admin")
-    run_twice(run, "access revoke", user, "--job", "admin")
+    run("access", "grant", user, "--job", "view")
+    run_twice(run, "access revoke", user, "--job", "view")
     run_twice(run, "access revoke", user)
     run("principal", "session", user)
     run_twice(run, "access revoke", user)

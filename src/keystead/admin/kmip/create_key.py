@@ -52,7 +52,7 @@ def create_named_key(options: ConnectionOptions, owner: str, name: str, bits: in
 def _find_named_key(client: KmsClient, owner: str, name: str) -> str:
     """Return the ID of the enabled key with a client's object. An access key finds it only by its description."""
     description = f'KMIP object "{name}" of {owner.lower()}'
-    found = []
+    found: list[str] = []
     with suppress(ServiceError):
         search = {"Text": name, "IncludeDescriptions": True, "KeyState": "Enabled"}
         keys = client.iter_all(f"{KEYSTEAD_TARGET_PREFIX}SearchKeys", "Keys", **search)

@@ -78,11 +78,11 @@ def describe_grant(grant: StoredGrant, around: Surroundings, notes: Iterable[Rem
     identity, granted = grant.identity, grant.granted
     obstacles, unknown = list(find_obstacles(identity, granted, around)), around.list_unknown()
     is_blocked = any(obstacle.is_certain for obstacle in obstacles)
-    remarks = []
+    headlines, remarks = [], []
     if obstacles:
         outlook = "will not" if is_blocked else "may not"
         problems = [f"{obstacle.problem} ({format_resource(obstacle.key, {})})" for obstacle in obstacles]
-        remarks.append(Remark(f"warning: the jobs are stored, but {outlook} work as granted:", problems))
+        headlines.append(Remark(f"warning: the jobs are stored, but {outlook} work as granted:", problems))
     verdict = f"{'granted' if grant.has_changed else 'already granted'} to {identity.arn} at {grant.installation}"
     # What --iam can never read is in the help, and the verdict does not say that the jobs work.
     policies = [part for part in around.left_out if part not in {UNREAD_ROLES, UNREAD_LIMITS}]
@@ -94,6 +94,7 @@ def describe_grant(grant: StoredGrant, around: Surroundings, notes: Iterable[Rem
     return Result(
         report={**report, **grant.files, "obstacles": obstacles, "unknown": unknown},
         changed=grant.has_changed,
+        headlines=headlines,
         lines=_format_verdict(verdict, format_access(granted, {})),
         remarks=[*remarks, *notes],
         status=ExitStatus.WAITING if is_blocked else ExitStatus.DONE,

@@ -96,7 +96,7 @@ def archive_first_record(shell: Shell, writer) -> list[str]:
     disk.write(OPERATOR_KEY_FILE, writer.key.dump())
     folder = shell.data / "authentication" / format_audit_trail_directory_name(writer.operator.id)
     archive = shell.data / "archive"
-    shell("principal", "put", "user/ada")
+    shell("principal", "put", "user/ada", "--tag", f"host={writer.operator.id.hex()}")
     HostDisk(archive / writer.operator.id.hex()).write("0000000001.log", (folder / "1.log").read_bytes())
     for name in ("bob", "eve"):
         shell("principal", "put", f"user/{name}")

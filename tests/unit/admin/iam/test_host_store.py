@@ -80,7 +80,7 @@ def test_who_points_to_the_other_regions_of_a_key(access, monkeypatch, asked, ot
 
 def test_revoking_everything_ends_kmip_certificates(access, data):
     assert run_cli(["kmip", "add-client", "nas", "--output", str(data / "nas"), "--data", str(data)]) == ExitStatus.DONE
-    assert "KMIP certificate " in access("revoke", "nas").err
+    assert "KMIP certificate " in access("revoke", "nas").out
     _, client = CredentialStore(HostDisk(data / "authentication"), SystemRandomness()).identities
     assert (client.certificates, client.policies) == ((), ())
 
@@ -106,9 +106,12 @@ def test_a_profile_is_replaced_only_once_it_is_revoked(access, data, tmp_path):
     write_endpoint_file(data, Endpoint("http://127.0.0.1:1", "us-east-1"))  # a profile needs a valid port
     grant = ("grant", "dana", "--job", "view", "--output", str(tmp_path / "dana.profile"))
     access(*grant)
-    assert run_cli(["access", *grant, "--data", str(data)]) == ExitStatus.REFUSED
+    first = (tmp_path / "dana.profile").read_text()
+    access(*grant)
+    assert (tmp_path / "dana.profile").read_text() == first
     access("revoke", "dana")
     access(*grant)
+    assert (tmp_path / "dana.profile").read_text() != first
 
 
 @pytest.fixture
@@ -161,7 +164,7 @@ def test_a_change_is_refused_while_the_profile_names_another_installation(
         assert "names https://keys.invalid" in refusal
         grant = find_repetition(refusal)
     assert run_cli(grant) == ExitStatus.DONE
-    assert f"role/app at {data} (http://127.0.0.1:1)" in capsys.readouterr().err
+    assert f"role/app at {data} (http://127.0.0.1:1)" in capsys.readouterr().out
 
 
 def test_no_change_guesses_a_trial_while_the_profile_names_another_installation(

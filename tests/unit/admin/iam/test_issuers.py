@@ -71,7 +71,7 @@ def test_an_issuer_can_be_added_and_removed(shell: Shell) -> None:
     assert shell.put("shop.example", "--audience", "https://keys.example", "--url", CLUSTER_ISSUER_URL) == (
         0,
         f"{arn}\n",
-        "",
+        "keystead: registered the issuer shop.example\n",
     )
     entry = {
         "name": "shop.example",
@@ -172,9 +172,10 @@ def test_commands_warn_about_trust_policies_that_no_token_can_match(shell: Shell
     status, _, told = put_role("sub")
     assert (status, "names the provider shop.example" in told) == (ExitStatus.DONE, True)
     assert shell.run_principal("check")[0] == ExitStatus.WAITING
-    assert shell.put("shop", "--audience", "keys")[2] == ""
-    assert shell.put("shop.example", "--audience", "keys", "--membership-claim", "groups")[2] == ""
-    assert put_role("groups")[::2] == (ExitStatus.DONE, "")
+    assert shell.put("shop", "--audience", "keys")[2] == "keystead: registered the issuer shop\n"
+    assert shell.put("shop.example", "--audience", "keys", "--membership-claim", "groups")[2].count("\n") == 1
+    status, _, messages = put_role("groups")
+    assert (status, messages.count("\n")) == (ExitStatus.DONE, 1)
     assert shell.run_principal("check")[0] == ExitStatus.DONE
     assert "role/groups: Statement 1 has no effect" in shell.put("shop.example", "--audience", "keys")[2]
     assert "role/sub: Statement 1 names the provider" in shell.run("remove", "shop.example")[2]
@@ -211,7 +212,7 @@ def test_a_new_url_ends_sessions_and_so_needs_every_host(shell: Shell, monkeypat
 
 def test_replacing_an_issuer_reports_each_setting_that_changes(shell: Shell) -> None:
     shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")
-    assert shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")[2] == ""
+    assert shell.put("shop.example", "--audience", "keys", "--subject-claim", "upn")[2].endswith("has these settings\n")
     told = shell.run("put", "shop.example", "--audience", "other", "--subject-claim", "sub", "--yes")[2]
     assert "--subject-claim: was upn, is now sub" in told
     assert "--audience: was keys, is now other" in told
@@ -248,7 +249,7 @@ def test_withdrawing_a_key_or_an_audience_says_that_sessions_remain(shell: Shell
     shell.put("shop.example", "--audience", "keys", "--audience", "other")
     assert "end-sessions" in shell.put("shop.example", "--audience", "keys")[2]
     shell.keys.write_text(json.dumps({"keys": make_key_set()["keys"] + make_key_set(2)["keys"]}))
-    assert shell.put("shop.example", "--audience", "keys")[2] == ""
+    assert shell.put("shop.example", "--audience", "keys")[2] == "keystead: updated the issuer shop.example\n"
     shell.keys.write_text(json.dumps(make_key_set(2)))
     advice = shell.put("shop.example", "--audience", "keys")[2].partition("keystead principal ")[2]
     assert "revoked the sessions of shop.example| " in shell.run_principal(*shlex.split(advice))[1]

@@ -41,6 +41,7 @@ def test_a_user_is_created_with_policies_and_tags_and_removed(shell: Shell, tmp_
     compact = '{"Statement":{"Effect":"Allow","Action":"kms:*","Resource":"*"}}'
     (usage,) = listed[1].pop("access_key_usage")
     assert (usage["id"], bool(usage["created"]), usage["last_used"]) == (key["AccessKeyId"], True, "")
+    assert put.pop("changed")
     assert listed[1] == {
         **put,
         "access_keys": [key["AccessKeyId"]],
@@ -198,6 +199,7 @@ def test_the_keys_of_the_identity_store_are_replaced(
     assert shell.run_for_json("replace-keys") == {
         "replaced": ["register", "sessions", "buckets", "key-stores"],
         "sessions_ended": False,
+        "changed": True,
     }
     assert stolen not in [disk.read(name) for name in ("credentials.key", "credentials.key-2")]
     assert shell.run_for_json("list")[0]["access_keys"] == [read_credentials(data).access_key_id]
@@ -274,7 +276,7 @@ def test_several_access_keys_are_revoked_together_or_not_at_all(shell: Shell) ->
     shell.run_for_json("put", "user/alice")
     keys = [shell.run_for_json("key", "user/alice")["AccessKeyId"] for _ in range(2)]
     assert shell.run_for_exit_status("revoke", keys[0], "AKIAAAAAAAAAAAAAAAAA") == ExitStatus.NOT_FOUND
-    assert shell.run_for_json("revoke", *keys) == {"revoked": keys}
+    assert shell.run_for_json("revoke", *keys)["revoked"] == keys
     assert {shell.run_for_exit_status("revoke", key) for key in keys} == {ExitStatus.NOT_FOUND}
 
 

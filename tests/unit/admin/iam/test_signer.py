@@ -49,7 +49,7 @@ def test_only_the_public_key_reaches_the_identity_store(data: Path, capsys: pyte
     added = run_for_json(
         capsys, "principal", "key", "user/alice", "--public", elsewhere["PublicHalf"], "--data", str(data)
     )
-    assert added == {"registered": elsewhere["AccessKeyId"]}
+    assert added == {"registered": elsewhere["AccessKeyId"], "changed": True}
     root, alice = run_for_json(capsys, "principal", "list", "--data", str(data))
     assert root["signers"] == {here["AccessKeyId"]: here["SignedWith"]}
     assert alice["signers"] == {elsewhere["AccessKeyId"]: elsewhere["SignedWith"]}

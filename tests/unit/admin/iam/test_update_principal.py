@@ -134,8 +134,9 @@ def test_update_changes_one_field_and_keeps_the_others(shell: Shell, tmp_path: P
         (("--remove", "boundary"), {}),
         (("--remove", "policies", "--remove", "managed-policies", "--yes"), {"policies": [], "policy_names": []}),
     ):
-        expected |= changes
-        assert shell.run_for_json("update", "user/ada", *options) == expected == read_principal(shell, "user/ada")
+        expected |= {**changes, "changed": bool(changes)}
+        assert shell.run_for_json("update", "user/ada", *options) == expected
+        assert {**read_principal(shell, "user/ada"), "changed": bool(changes)} == expected
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,11 @@ def surround(key, *identities, root=ROOT, left_out=()):
 
 
 def list_lines(result):
-    return [*result.lines, *(line for remark in result.remarks for line in (remark.text, *remark.details))]
+    before, after = (
+        [line for remark in remarks for line in (remark.text, *remark.details)]
+        for remarks in (result.headlines, result.remarks)
+    )
+    return [*before, *result.lines, *after]
 
 
 def grant(key, user=USER, jobs=DECRYPT, **others):
