@@ -99,7 +99,7 @@ def archive_first_record(shell: Shell, writer) -> list[str]:
     shell("principal", "put", "user/ada", "--tag", f"host={writer.operator.id.hex()}")
     HostDisk(archive / writer.operator.id.hex()).write("0000000001.log", (folder / "1.log").read_bytes())
     for name in ("bob", "eve"):
-        shell("principal", "put", f"user/{name}")
+        shell("principal", "put", f"user/{name}", "--tag", f"host={writer.operator.id.hex()}")
     rmtree(folder)
     disk.write(OPERATOR_KEY_FILE, make_person("this host").key.dump())
     return ["audit", "verify", "--archive", str(archive), "--data", str(shell.data)]

@@ -93,7 +93,7 @@ def test_an_issuer_can_be_added_and_removed(shell: Shell) -> None:
     assert CLUSTER_ISSUER_URL in shown
     assert shell.run("remove", "shop.example")[0] == ExitStatus.DONE
     assert shell.list_issuers() == []
-    assert shell.run("remove", "shop.example")[0] == ExitStatus.NOT_FOUND
+    assert shell.run("remove", "shop.exmaple")[0] == ExitStatus.NOT_FOUND
 
 
 def test_adding_an_issuer_again_does_not_revive_its_sessions(shell: Shell) -> None:

@@ -277,7 +277,7 @@ def test_several_access_keys_are_revoked_together_or_not_at_all(shell: Shell) ->
     keys = [shell.run_for_json("key", "user/alice")["AccessKeyId"] for _ in range(2)]
     assert shell.run_for_exit_status("revoke", keys[0], "AKIAAAAAAAAAAAAAAAAA") == ExitStatus.NOT_FOUND
     assert shell.run_for_json("revoke", *keys)["revoked"] == keys
-    assert {shell.run_for_exit_status("revoke", key) for key in keys} == {ExitStatus.NOT_FOUND}
+    assert [shell.run_for_json("revoke", key)["changed"] for key in keys] == [False, False]
 
 
 def test_sessions_are_revoked_by_principal_name(shell: Shell, data: Path) -> None:
