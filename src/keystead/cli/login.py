@@ -5,7 +5,7 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import DataOption, JsonOption
+from keystead.cli.options import DataOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.output.result import Result
 
