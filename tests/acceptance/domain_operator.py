@@ -36,6 +36,7 @@ from keystead.core.protocols.module_session.messages import (
     Propose,
 )
 from keystead.errors import PeerUnavailable
+from keystead.host.data_directory import find_main_data_directory
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import DomainId
 from keystead.persistence.domain.domain_directory import DomainDirectory
@@ -50,6 +51,7 @@ from keystead.transport.clients.coordinator_client import (
 from keystead.transport.modules.module_client import ModuleClient, keep_connected
 from keystead.transport.modules.session_keeper import OperatorIdentity
 from keystead.transport.unix import UnixNetwork
+from tests.acceptance.service import change_settings
 
 MODULES = ("module-1", "module-2")
 TIMEOUT_SECONDS = 60.0
@@ -184,6 +186,11 @@ class DomainOperator:
 
 def remove_delay_before_retirement(data, remaining_seconds=0):
     """Let the next start of a stopped installation retire domain keys without the usual minute."""
-    configuration = data / "run" / "coordinator.toml"
-    other_settings = re.sub(r"rotation_settle.*\n", "", configuration.read_text())
-    configuration.write_text(f"rotation_settle = {remaining_seconds}\n{other_settings}")
+    main = find_main_data_directory(data)
+    if (main / "keystead.toml").exists():
+        change_settings(main, overrides={"coordinator": {"rotation_settle": remaining_seconds}})
+    else:  # the start migrates this edit of an older version's file
+        file = data / "run" / "coordinator.toml"
+        file.write_text(
+            f"rotation_settle = {remaining_seconds}\n" + re.sub(r"rotation_settle.*\n", "", file.read_text())
+        )

@@ -12,6 +12,7 @@ import signal
 import sqlite3
 import subprocess
 import threading
+import tomllib
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -28,9 +29,11 @@ from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.credentials import Credentials
+from msgspec.structs import replace
 
 from keystead.admin.repository.move import move_repository
 from keystead.bootstrap.runtime.service_config import load_operator_identity
+from keystead.host.config.settings_file import SETTINGS_FILE, read_settings_file, write_settings_file
 from keystead.host.data_directory import DEFAULT_REGION, DataDirectory, list_region_directories, locate_repository
 from keystead.host.endpoint import build_client_environment
 from keystead.host.terminal import ExitStatus
@@ -149,6 +152,22 @@ def lose_repository(data: Path) -> None:
             file.unlink()
 
 
+def read_kept_settings(data: Path) -> dict[str, Any]:
+    """Return the values in the settings file of ``keystead up`` that are not false; nothing if it is invalid."""
+    with suppress(OSError, ValueError):
+        values = tomllib.loads((data / SETTINGS_FILE).read_text())
+        return {name: value for name, value in values.items() if value is not False}
+    return {}
+
+
+def change_settings(data: Path, **values: Any) -> None:
+    """Edit the settings file of ``keystead up``. ``overrides`` are added to those that it has."""
+    settings = read_settings_file(data / SETTINGS_FILE)
+    added = values.pop("overrides", {})
+    overrides = settings.overrides | {name: settings.overrides.get(name, {}) | added[name] for name in added}
+    write_settings_file(data / SETTINGS_FILE, replace(settings, **values, overrides=overrides))
+
+
 class Service:
     """A running ``keystead up``.
 
@@ -168,6 +187,14 @@ class Service:
         self._queue: queue.Queue[str | None] = queue.Queue()
         given = {str(argument).partition("=")[0] for argument in arguments}
         defaults = {"--port": "0", "--cores": "2"}  # the same processes on every machine
+        kept = read_kept_settings(data)  # a port of 0 is not kept, and tests run side by side
+        services = ("storage", "identity", "kmip")
+        ports = {
+            "storage": kept.get("storage_port"),
+            "identity": kept.get("identity_port"),
+            "kmip": kept.get("kmip", {}).get("port"),
+        }
+        defaults |= {f"--{name}-port": "0" for name in services if name in kept and not ports[name]}
         added = [word for option in defaults.items() if option[0] not in given for word in option]
         self._process = subprocess.Popen(
             [*get_service_command(), "up", "--data", str(data), *added, *quotas, *arguments],

@@ -25,6 +25,7 @@ from botocore.config import Config
 from keystead.backup.state.copy_mark import PLACE_FILE
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
+from keystead.host.config import applied
 from keystead.host.config.module_schema import ModuleConfiguration
 from keystead.host.config.schema import AuditConfiguration, CoordinatorConfiguration, CryptographyConfiguration
 from keystead.host.config.toml_io import dump
@@ -207,6 +208,8 @@ def reconfigure(path: Path, kind: Any, **changed: Any) -> None:
     """Change fields of a service's configuration, whose type is ``kind``, for its next start."""
     configuration = msgspec.convert(tomllib.loads(path.read_text()), kind)
     path.write_text(dump(msgspec.structs.replace(configuration, **changed)))
+    if applied.has_record(path.parent):  # or the check would report the edit
+        applied.adopt_file(path, path.read_bytes())
 
 
 def find_free_port() -> int:

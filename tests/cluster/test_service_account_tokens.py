@@ -13,7 +13,7 @@ from botocore import UNSIGNED
 from botocore.config import Config
 from cryptography import x509
 
-from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.acceptance.service import change_settings, run_keystead_command, running_keystead
 from tests.acceptance.service_processes import find_free_port
 from tests.acceptance.web_identity import AUDIENCE, PAYMENTS_ROLE_ARN, SUBJECT, make_trust_policy
 from tests.certificates import LOCALHOST, create_localhost_certificate
@@ -81,12 +81,8 @@ def test_a_pod_assumes_its_role_with_keys_fetched_from_the_api_server(
         run_principal("issuer", "put", "shop", "--url", f"https://{hosts[0]}", "--audience", AUDIENCE)
         run_principal("put", "role/payments", "--trust", str(tmp_path / "trust"))
         poll_until(lambda: "set authorities" in run_principal("issuer", "list"), "the advice about the CA")
-    files = ", ".join([f'"{host}" = "{token_file}"' for host in hosts])
-    configuration = data / "run" / "fetcher.toml"
-    kept = [line for line in configuration.read_text().splitlines() if not line.startswith(("authorities", "bearer"))]
-    configuration.write_text(
-        "\n".join([f'authorities = "{certificate}"', f"bearer_token_files = {{ {files} }}", *kept])
-    )
+    fetcher = {"authorities": str(certificate), "bearer_token_files": dict.fromkeys(hosts, str(token_file))}
+    change_settings(data, overrides={"fetcher": fetcher})
     token_file.write_text("expired")
     with running_keystead(data, *options) as service:
         poll_until(lambda: "status 401" in run_principal("issuer", "list"), "the advice about the token")

@@ -12,7 +12,13 @@ from botocore.exceptions import ReadTimeoutError
 from keystead.host.service_names import read_module_list
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
-from tests.acceptance.service import ON_POSTGRESQL, modify_repository, query_repository
+from tests.acceptance.service import (
+    ON_POSTGRESQL,
+    change_settings,
+    modify_repository,
+    query_repository,
+    read_kept_settings,
+)
 from tests.backup_files import start_continuous_backup, write_unencrypted_file
 from tests.operators.advice import READABLE, Operator, find_commands
 from tests.operators.disaster import list_ways_back, start_restored_host
@@ -23,7 +29,6 @@ from tests.operators.site import DAY_SECONDS, REGIONS
 AUTOMATIC_BACKUPS = "keystead backup setup --to TARGET --recovery-key recovery.key"
 EARLIER_BACKUPS = "the continuous backup with an unencrypted file"
 """Stands for what version 0.11 could leave. The operator keeps it until ``status`` advises something else."""
-_NO_SETTLING = "rotation_settle = 0"
 _DAMAGE_EVENT_PATTERN = re.compile("backup_segment_lost|backup_chain_ended|full_backup_lost")
 
 
@@ -150,12 +155,10 @@ class History:
 
     def shorten_rotations(self) -> None:
         """Leave out the minute between the rewrapping and the retirement."""
-        configuration = self.host.data / "run/coordinator.toml"
-        lines = configuration.read_text().splitlines()
-        if _NO_SETTLING not in lines:
+        overrides = read_kept_settings(self.host.data).get("overrides", {})
+        if overrides.get("coordinator", {}).get("rotation_settle") != 0:
             with self.stopped():
-                others = [line for line in lines if "rotation_settle" not in line]
-                configuration.write_text("\n".join([_NO_SETTLING, *others, ""]))
+                change_settings(self.host.data, overrides={"coordinator": {"rotation_settle": 0}})
 
     def wait_for_new_sessions(self) -> None:
         # Without the usual minute before the retirement, services first have to renew their sessions.

@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 import typer
 
-from keystead.cli.ignored_options import format_given_options, list_given_options
+from keystead.cli.ignored_options import list_given_options
 from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, UpDataOption
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.errors import UsageError
@@ -25,16 +25,6 @@ from keystead.output.result import Result
 DEFAULT_PORT: Final = 7600
 _TLS_NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9._-]{1,64}|[0-9A-Fa-f.]*(?::[0-9A-Fa-f.]*){2,8}")
 """A host name that fits into a certificate's common name, or an IP address."""
-_OPTIONS_OF_THE_DATA: Final = (
-    "--data",
-    "--region",
-    "--account-id",
-    "--bounded-history",
-    "--database",
-    "--device",
-    "--take-over",
-)
-"""Options of ``keystead up`` that must not be repeated after a restore, because they belong to one data directory."""
 OPTION_PANELS: Final[Mapping[str, tuple[str, ...]]] = {
     "Domain and account": ("--operator-key", "--quorum", "--region", "--account-id", "--bounded-history"),
     "After a restore": ("--recovery-key", "--take-over"),
@@ -491,13 +481,18 @@ def up(  # noqa: PLR0913, options of a command
     device: DevicesOption = None,
     cores: CoresOption = None,
 ) -> None:
-    """Run all of Keystead on this host, with as many processes as its cores can use.
+    """Run all of Keystead on this host.
 
-    A restart keeps the last TLS certificate, quotas, --audit-archive, --identity-name and --issuer-host.
-    Repeat all other options.
+    The file keystead.toml in the data directory keeps every option but --dev and a port of 0. To turn something off,
+    edit that file.
+
+    Example: keystead up --dev
     """
-    from keystead.admin.provision.up import UpOptions, run_all_services
+    from keystead.admin.provision.up import run_all_services
+    from keystead.admin.provision.up_options import UpOptions
 
+    given = list_given_options(context) - (set() if kmip else {"--kmip"})  # KEYSTEAD_KMIP may be false
+    has_kmip_option = any(option.startswith("--kmip") for option in given)
     options = UpOptions(
         data=data,
         host=host,
@@ -515,21 +510,20 @@ def up(  # noqa: PLR0913, options of a command
         databases=tuple(database or ()),
         audit_archives=tuple(audit_archive or ()),
         audit_keep=audit_keep,
-        events=events or dev,
+        events=events,
         metrics_port=metrics_port,
-        storage_port=storage_port if storage else None,
+        storage=storage,
+        storage_port=storage_port,
         weed=weed,
-        identity_port=(IDENTITY_PORT if identity_port is None else identity_port) if identity or dev else None,
-        derives_identity_port=dev and identity_port is None,
-        is_identity_optional=not identity,
+        identity=identity,
+        identity_port=IDENTITY_PORT if identity_port is None else identity_port,
         is_development=dev,
         identity_names=tuple(identity_name or ()),
         issuer_hosts=tuple(issuer_host or ()),
-        kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=kmip),
+        kmip=parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=has_kmip_option),
         devices=tuple(device or ()),
         cores=cores or ALL_CORES,
-        command_line=format_given_options(context, omitted=_OPTIONS_OF_THE_DATA),
-        given=list_given_options(context),
+        given=given,
     )
     raise typer.Exit(run_all_services(options))
 

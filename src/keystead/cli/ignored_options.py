@@ -1,9 +1,6 @@
 """Refuses a command line in which an option would have no effect, or a value would be lost."""
 
-import os
-import shlex
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import typer
@@ -11,12 +8,10 @@ import typer
 from keystead.cli.command_line import CommandLine, Level
 from keystead.errors import UsageError
 from keystead.host.advice import format_arguments
-from keystead.host.defaults import DEFAULT_DATA_DIRECTORY, OPTIONS_BY_SWITCH
-from keystead.host.terminal import print_message
+from keystead.host.defaults import OPTIONS_BY_SWITCH
 
 _SSH_OPTIONS: Final = ("--ssh", "--remote-command")
 NEEDED_OPTIONS: Final[Mapping[str, Mapping[str, tuple[str, ...]]]] = {
-    "up": {"--storage-port": ("--storage",), "--weed": ("--storage",), "--identity-port": ("--identity", "--dev")},
     **{command: {"--audit-keep": ("--audit-archive",)} for command in ("init", "join")},
     **{command: dict.fromkeys(_SSH_OPTIONS, ("--via",)) for command in ("rotation", "shred finish")},
     "host trust": dict.fromkeys(_SSH_OPTIONS, ("hosts",)),
@@ -55,19 +50,6 @@ def list_given_options(context: typer.Context) -> frozenset[str]:
     )
 
 
-def format_given_options(context: typer.Context, omitted: Collection[str]) -> str:
-    """Return the options that do not have their defaults, as on a command line."""
-    given = list_given_options(context).difference(omitted)
-    words = []
-    for option in context.command.params:
-        name, value = option.opts[0], context.params[option.name or ""]
-        if name in given and value is True:
-            words.append(name)
-        elif name in given and value is not False:
-            words += [f"{name}={item}" for item in (value if option.multiple else [value])]
-    return shlex.join(words)
-
-
 class Mistake(NamedTuple):
     """An option that would have no effect, or lose a value."""
 
@@ -79,23 +61,7 @@ class Mistake(NamedTuple):
 def refuse_ignored_options(line: CommandLine) -> None:
     """Raise UsageError for the first option that would have no effect. The parser reports invalid ones later."""
     for mistake in _find_mistakes(line.levels):
-        if not _is_repeated_by_restart(line.levels[-1], mistake.option):
-            raise UsageError(f"nothing was done, because {mistake.problem}", mistake.next_step)
-        print_message(mistake.problem, mistake.next_step)
-
-
-def _is_repeated_by_restart(level: Level, option: str) -> bool:
-    """Return whether a mistake leaves an option of ``keystead up`` as at the last start, which accepted it."""
-    if level.path != ("up",):
-        return False
-    from keystead.host.config.supervised_settings import read_last_options
-
-    data = level.values.get("--data", [""])[-1] or os.environ.get("KEYSTEAD_DATA") or DEFAULT_DATA_DIRECTORY
-    last = read_last_options(Path(str(data)))
-    if any(word.partition("=")[0] in NEEDED_OPTIONS["up"].get(option, ()) for word in last):
-        return False  # the option had an effect then
-    is_repeatable = any(typed.multiple for typed in level.typed if typed.opts[0] == option)
-    return all(f"{option}={item}" in last for item in level.values[option][0 if is_repeatable else -1 :])
+        raise UsageError(f"nothing was done, because {mistake.problem}", mistake.next_step)
 
 
 def _find_mistakes(levels: Sequence[Level]) -> Iterator[Mistake]:

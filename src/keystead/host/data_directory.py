@@ -334,7 +334,7 @@ class DataDirectory(msgspec.Struct, frozen=True):
         No user had credentials yet, so no key can have been created, and the files are safe to delete. Raises
         ForbiddenError if the directory has other contents, such as keys without an installation record.
         """
-        ignored = {_LOCK_FILE, GIT_IGNORE_FILE, presence.LOST_AND_FOUND_DIRECTORY}
+        ignored = {_LOCK_FILE, GIT_IGNORE_FILE, "keystead.toml", presence.LOST_AND_FOUND_DIRECTORY}
         names = {entry.name for entry in self.path.iterdir()} - ignored
         ours = {
             entry

@@ -2,14 +2,27 @@
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.schema import HardwareSecurityModule
-from keystead.host.data_directory import RegionDirectory, list_region_directories
+from keystead.host.data_directory import RUN_DIRECTORY, RegionDirectory, list_region_directories
 from keystead.host.listener import format_url
 from keystead.host.seaweedfs_executable import SeaweedFsBuild
+
+LIVE_SETTINGS: Final = frozenset(
+    {
+        *("trusted_proxies", "request_quotas", "most_keys", "rotation_age", "rotation_operations", "audit_archives"),
+        *("audit_keep", "events", "metrics_port", "identity_names", "issuer_hosts", "cores", "attestation_roots"),
+        *("key_stores", "overrides"),
+    }
+)
+"""The settings that can change while ``keystead up`` runs. The others concern its own sockets and certificates."""
+SETTINGS_REQUEST_DIRECTORY: Final = RUN_DIRECTORY / "requested"
+"""Has a record of settings that ``keystead host apply`` asks for, until the supervisor has applied or refused them."""
 
 
 class ProcessSpec(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,22 +96,23 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
     """Number of human operators who must sign a change of the domain; None for all."""
     hosts: tuple[str, ...] = ()
     """Names of further hosts whose link services are registered in the domain when it is created."""
-    metrics_port: int | None = None
-    """Port of the metrics exporter; None if there is none."""
-    storage: StorageStartupSettings | None = None  # type: ignore[assignment]
+    storage_service: StorageStartupSettings | None = None
     """None if there is no storage service."""
     lists_storage: bool = False
     """Whether a new domain registers a separate operator key for the storage service."""
-    identity: IdentityEndpoint | None = None  # type: ignore[assignment]
+    identity_service: IdentityEndpoint | None = None
     """None if there is no identity service."""
     lists_identity: bool = True
     """Whether a new domain registers an identity service's key, so that ``keystead up`` can enable it later."""
-    command_line: str = ""
-    """The options that an operator has to repeat after a restore."""
+    chosen: HostSettings = HostSettings()
+    """The settings as ``keystead.toml`` has them. The plan's own also have free ports, and what ``--dev`` adds."""
     is_development: bool = False
     """Whether a new installation's account may call DescribeDomain, and may get an access key that the user chose."""
-    tls_names: tuple[str, ...] = ()
-    """The names for which ``tls_cert`` is generated if it is missing; empty if it is the operator's own."""
+
+    def follow(self, settings: HostSettings) -> StartupPlan:
+        """Return the plan after a change of ``LIVE_SETTINGS``."""
+        values = {name: getattr(settings, name) for name in LIVE_SETTINGS}
+        return replace(self, **values | {"events": settings.events or self.is_development}, chosen=settings)
 
     @property
     def endpoint(self) -> str:
@@ -108,12 +122,12 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
     @property
     def storage_endpoint(self) -> str:
         """The URL of the storage service; empty if there is none."""
-        return "" if self.storage is None else format_url(self.known_as, self.storage.port, self.tls_cert)
+        return format_url(self.known_as, self.storage_port, self.tls_cert) if self.storage_service else ""
 
     @property
     def identity_service_url(self) -> str:
         """The URL of the identity service; empty if there is none."""
-        return "" if self.identity is None else format_url(self.known_as, self.identity.port, self.tls_cert)
+        return format_url(self.known_as, self.identity_port, self.tls_cert) if self.identity_service else ""
 
     @property
     def region_directories(self) -> tuple[RegionDirectory, ...]:

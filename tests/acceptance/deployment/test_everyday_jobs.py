@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.acceptance.service import running_keystead
+from tests.acceptance.service import change_settings, running_keystead
 from tests.life.everyday_jobs import Operator, run_everyday_jobs, shorten_retirement
 from tests.simulators.bucket import running_bucket, write_settings
 
@@ -30,8 +30,7 @@ def test_the_everyday_jobs_work_under_keystead_up(tmp_path: Path) -> None:
     with running_keystead(data):
         operator.run_shell("cp keystead-data/operator/operator_key .")
         shorten_retirement(operator)
-    configuration = data / "run" / "coordinator.toml"
-    configuration.write_text(f"rotation_settle = 1\n{configuration.read_text()}")
+    change_settings(data, overrides={"coordinator": {"rotation_settle": 1}})
     with running_bucket() as bucket, running_keystead(data, quotas=("--no-request-quota",)):
         write_settings(tmp_path / "s3.toml", bucket)
         operator.run("backup setup --to s3://bucket/backups --s3-settings s3.toml --recovery-key recovery.key")

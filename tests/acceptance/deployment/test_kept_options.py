@@ -1,4 +1,4 @@
-"""A restart of ``keystead up`` keeps its protections until an option turns them off."""
+"""A restart of ``keystead up`` keeps its options in its settings file."""
 
 import shutil
 import tomllib
@@ -10,6 +10,7 @@ import pytest
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import only_sqlite, run_keystead_command, running_keystead
+from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.questions import find_repetition
 from tests.simulators.identity_provider import IdentityProvider
@@ -32,13 +33,13 @@ def test_a_restart_keeps_the_certificate_the_archive_and_the_names(tmp_path):
         pass
     archived = {path: path.stat().st_size for path in archive.rglob("*")}
 
-    with running_keystead(data, *IDENTITY) as service:
+    with running_keystead(data) as service:
         assert service.endpoint.startswith("https://")
+        assert "open ports: identity (port " in "".join(service.lines)
         run_keystead_command("principal", "put", "user/ada", "--data", str(data)).check_returncode()
         wait_until(lambda: {path: path.stat().st_size for path in archive.rglob("*")} != archived)
     assert read_setting(data, "identity", "names") == ["sts.example"]
     assert read_setting(data, "authentication", "audit_keep") == 400
-    assert str(archive) in (data / "run" / "options").read_text(), "a restore must be able to name it"
 
     copy = shutil.copytree(data, tmp_path / "copy", ignore=shutil.ignore_patterns("*.sock", "*.keeper"))
     refused = run_keystead_command("up", "--data", str(copy))
@@ -99,3 +100,34 @@ def test_a_restart_keeps_each_quota_that_it_does_not_name(tmp_path):
         with running_keystead(data, "--cores=1", *options.split(), quotas=()):
             front_end = tomllib.loads((data / "run" / "cryptography.toml").read_text())
         assert (front_end.get("most_keys"), front_end.get("request_quotas")) == expected
+
+
+def test_a_start_applies_a_valid_edit_and_survives_a_bad_one(tmp_path):
+    data, metrics_port = tmp_path / "data", find_free_port()
+    file, generated = data / "keystead.toml", data / "run/coordinator.toml"
+    with running_keystead(data, "--dev", f"--metrics-port={metrics_port}"):
+        pass
+    file.write_text(f"most_keys = 5  # my comment\n{file.read_text()}")
+    generated.write_text(f"notify_after = 7\n{generated.read_text()}")
+    with running_keystead(data, "--request-quota=CreateKey=9") as service:
+        told = "".join(service.lines)
+        assert "  identity " not in told, "--dev is not kept"
+    assert "an edit of keystead.toml changes most_keys: 100000 -> 5" in told
+    assert "an option changes request_quotas" in told
+    assert f"open ports: metrics_port {metrics_port}" in told
+    assert "[overrides.coordinator]\n  notify_after = 7" in told
+    assert (read_setting(data, "cryptography", "most_keys"), read_setting(data, "coordinator", "notify_after")) == (
+        5,
+        None,
+    )
+    valid = file.read_text()
+    assert "# my comment" in valid
+
+    missing_certificate = 'tls_cert = "/missing"\ntls_key = "/missing"\n'
+    failing_service = '\n[overrides.coordinator]\noperator_key = "missing"\n'
+    for text in (f"most_kyes = 1\n{valid}", missing_certificate + valid, valid + failing_service):
+        file.write_text(text)
+        with running_keystead(data) as service:
+            assert "the last settings that worked stay" in "".join(service.lines)
+            service.create_client().create_key()
+        assert file.read_text() == text

@@ -23,7 +23,7 @@ from tests import kmip_messages as kmip
 from tests.acceptance.kmip_client import KmipClient
 from tests.acceptance.kmip_setup import KMIP_OPTIONS, add_client
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import REPOSITORY, Service, run_keystead_command, running_keystead
+from tests.acceptance.service import REPOSITORY, Service, change_settings, run_keystead_command, running_keystead
 from tests.certificates import create_localhost_certificate
 
 pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.xdist_group("load_balancer")]
@@ -40,9 +40,7 @@ def proxied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
     options += ("--tls-cert", str(certificate), "--tls-key", str(key))
     with running_keystead(folder / "data", *options):
         pass
-    for name in LISTENERS:
-        file = folder / "data" / "run" / f"{name}.toml"
-        file.write_text(f'trusted_proxies = ["{PROXY}"]\n{file.read_text()}')
+    change_settings(folder / "data", trusted_proxies=(PROXY,))
     with running_keystead(folder / "data", *options) as service:
         yield service
 

@@ -22,7 +22,7 @@ from tests.acceptance.guides.transcripts import (
     run_transcript,
     start_as_declared,
 )
-from tests.acceptance.service import REPOSITORY, Service, running_keystead
+from tests.acceptance.service import REPOSITORY, Service, change_settings, running_keystead
 from tests.certificates import create_localhost_certificate
 from tests.forking.programs import (
     get_keystead_directory,
@@ -277,8 +277,7 @@ def test_transcripts_about_an_erasure_print_what_they_show(folder: Path) -> None
     data = folder / "keystead-data"
     with running_keystead(data):
         pass
-    settings = data / "run/coordinator.toml"
-    settings.write_text(f"rotation_settle = 5\n{settings.read_text()}")
+    change_settings(data, overrides={"coordinator": {"rotation_settle": 5}})
     preparation = (
         "keystead domain request --sign-with keystead-data/operator/operator_key change-parameters --retirement 1s",
         "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key",

@@ -11,7 +11,7 @@ from keystead.host.terminal import ExitStatus
 from tests.acceptance.guides.transcripts import read_transcript_steps, run_in_one_shell
 from tests.acceptance.incident import read_step
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.acceptance.service import change_settings, run_keystead_command, running_keystead
 from tests.hosts import pages
 
 pytestmark = [pytest.mark.slow, pytest.mark.soak, pytest.mark.timeout(600)]
@@ -32,7 +32,8 @@ def test_a_team_goes_on_without_the_first_operator(tmp_path, other_disk):
         pass
     (setting,) = pages.find_commands("rotate-domain-keys.md", "Rotate automatically", "rotation_age")
     file = tmp_path / pages.find_inline_code("rotate-domain-keys.md", "Rotate automatically", "keystead-data/")
-    file.write_text(f"{setting}\nrotation_settle = 5\n{file.read_text()}")
+    file.write_text(f"{setting}\n{file.read_text()}")
+    change_settings(data, overrides={"coordinator": {"rotation_settle": 5}})
 
     with running_keystead(data) as service:
         old_root, old_key_id = service.create_client(), service.environment["AWS_ACCESS_KEY_ID"]

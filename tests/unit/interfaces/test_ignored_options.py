@@ -1,7 +1,6 @@
 """An option that would have no effect, or lose a value, is a usage error in every command."""
 
 import shlex
-from pathlib import Path
 
 import pytest
 
@@ -38,7 +37,6 @@ def find_problem(*words: str) -> str:
         ("up --port 1 --port=1", ""),
         ("init --strict --no-strict", "--strict or --no-strict was given 2 times, but takes one value"),
         ("domain request -o a --output b abandon", "--output was given 2 times, but takes one value"),
-        ("up --storage-port 1", "--storage-port has no effect without --storage"),
         ("up --no-tls --tls-name a", "--no-tls has no effect together with --tls-name"),
         ("rotation begin --ssh a", "--ssh has no effect without --via"),
         ("host trust renew --ssh a", "--ssh has no effect without hosts"),
@@ -89,25 +87,6 @@ def test_the_advice_moves_the_options_behind_the_subcommand(capsys):
 def test_two_namespaces_are_refused(capsys):
     assert run_cli(["--namespace", "a", "--namespace=b", "status"]) == ExitStatus.USAGE
     assert "--namespace was given twice" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(
-    ("last", "line", "is_accepted"),
-    [
-        ("--storage-port=1", "--storage-port 1", True),
-        ("--storage-port=1", "--identity-port 1", False),
-        ("--storage --storage-port=1", "--storage-port 1", False),
-        ("--host=::", "--host=0.0.0.0 --host ::", True),
-        ("--host=::", "--host :: --host=0.0.0.0", False),
-        ("--issuer-host=", "--issuer-host ''", True),
-        ("--issuer-host=a", "--issuer-host a --issuer-host ''", False),
-        ("--no-tls", "--no-tls --tls-name a", False),
-    ],
-)
-def test_a_restart_may_repeat_a_mistake_that_an_earlier_version_accepted(tmp_path: Path, last, line, is_accepted):
-    (tmp_path / "run").mkdir()
-    (tmp_path / "run" / "options").write_text(last)
-    assert (not find_problem("up", "--data", str(tmp_path), *shlex.split(line))) == is_accepted
 
 
 def test_the_tables_name_existing_options() -> None:

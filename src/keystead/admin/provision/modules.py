@@ -27,7 +27,8 @@ from keystead.core.protocols.module_session.messages import (
 )
 from keystead.host import data_directory, endpoint, safe_paths, service_names, system
 from keystead.host.advice import get_layout
-from keystead.host.config import production, schema, supervised
+from keystead.host.config import applied, production, schema, supervised
+from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.module_schema import ROOT_SECRET_ID_BYTES, ROOT_SECRET_ID_FILE
 from keystead.host.service_names import (
     choose_new_module_name,
@@ -128,7 +129,9 @@ def _start_supervised_module(
         Path(name, module_file.FILE_NAME)
     ):  # its device could not be used
         _configure_root_slot(name, root_slot, hardware)
-        supervised.prepare_hsm_service(name, data_directory.RegionDirectory("", Path()))
+        settings = applied.read_applied_settings(Path.cwd()) or HostSettings()
+        location = data_directory.RegionDirectory(settings.region or "", Path())
+        supervised.write_processes([supervised.configure_hsm_service(name, Path(name), settings, location)])
     elif root_slot not in (None, detect_root_slot(Path(name))):
         raise errors.ForbiddenError(
             f"{name} was already started with its root secret stored in another way",

@@ -13,17 +13,19 @@ from msgspec.structs import replace
 
 from keystead.admin.common import clone_checks
 from keystead.admin.database_options import check_database_url, refuse_ignored_address
-from keystead.admin.provision import kept_options
+from keystead.admin.provision import up_options
+from keystead.admin.provision.up_options import StoredSettings, UpOptions
+from keystead.admin.provision.upgrade import settings_migration
 from keystead.bootstrap.supervisor.watchdog import Watchdog
 from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, UsageError
 from keystead.host import cores, directory_stamp, endpoint, service_names, terminal, traces
 from keystead.host.advice import format_command
 from keystead.host.commands.table import COMMANDS
-from keystead.host.config import request_quotas, schema, service_table
-from keystead.host.config.host_settings import HostSettings, TlsServerSettings
+from keystead.host.config import request_quotas, schema, service_table, supervised
+from keystead.host.config.host_settings import IDENTITY_PORT, HostSettings, TlsServerSettings
 from keystead.host.config.schema import HOST_AND_PORT_PATTERN
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, select_tls_servers
-from keystead.host.config.supervised_settings import read_last_options
+from keystead.host.config.settings_file import SETTINGS_FILE, list_changes
 from keystead.host.data_directory import (
     DEFAULT_ACCOUNT,
     DEFAULT_REGION,
@@ -38,7 +40,6 @@ from keystead.host.listener import (
     check_certificate_period,
     choose_public_host_name,
     is_name_covered,
-    require_tls_unless_loopback,
 )
 from keystead.host.plan import IdentityEndpoint, StartupPlan, StorageStartupSettings
 from keystead.host.restore_marker import require_no_unfinished_restore
@@ -56,99 +57,94 @@ _IDENTITY_PORT_OFFSET: Final = 90
 _MAX_PORT: Final = 65_535
 
 
-class UpOptions(HostSettings, frozen=True, kw_only=True):
-    """The options of ``keystead up``. None means the value from the first start, or else the default."""
-
-    data: Path
-    regions: tuple[str, ...]
-    """The first one must be the region of the first start."""
-    account_id: str | None
-    databases: tuple[str, ...] = ()
-    """URLs of PostgreSQL databases for the repositories of ``regions``, in the same order."""
-    metrics_port: int | None = None
-    storage_port: int | None = None  # type: ignore[assignment]
-    """None if there is no storage service."""
-    weed: Path | None = None
-    """The operator's own build of SeaweedFS; None for the one in the storage extra."""
-    identity_port: int | None = None  # type: ignore[assignment]
-    """None if there is no identity service."""
-    derives_identity_port: bool = False
-    """Whether to ignore ``identity_port``, and use a fixed offset from the front end's port or else any free port."""
-    is_identity_optional: bool = False
-    """Whether to run no identity service if an existing domain does not list it."""
-    is_development: bool = False
-    """Whether a first start allows its account to call DescribeDomain, and accepts a chosen access key."""
-    tls_names: tuple[str, ...] = ()
-    """The names for a generated certificate, instead of ``tls_cert``."""
-    devices: tuple[Path, ...] = ()
-    """Files that describe the hardware security modules for the first start."""
-    command_line: str = ""
-    """The options that an operator has to repeat after a restore."""
-    given: frozenset[str] = frozenset()
-    """The names of the options that do not have their defaults."""
-
-
 def run_all_services(options: UpOptions) -> int:
     """Run all services until a signal stops them."""
     sqlite.require_supported_version()
     directory = DataDirectory(options.data.resolve())
-    options = _complete_options(directory.path, options)
-    require_tls_unless_loopback(options.host, tls=options.tls_cert is not None or bool(options.tls_names))
     endpoint.reject_production_data_directory(directory.path)
     for path in (directory.path, *(directory.path / REGIONS_DIRECTORY / region for region in options.regions)):
         require_no_unfinished_restore(path)
     clone_checks.check_command(COMMANDS["up"], directory.path)  # before the stamp accepts a copy
     _check_chosen_access_key(directory, options)
+    if not presence.exists(directory.path):  # bad options create no directory
+        up_options.apply_options(HostSettings(), options)
     directory.prepare()
     if problem := traces.check_tracing_packages_installed(os.environ):
         terminal.print_message(problem)
     lock = directory.lock()
     try:
+        settings_migration.migrate_up_settings(directory.path)
+        stored = up_options.read_stored_settings(directory.path)
+        up_options.require_own_archive(directory.path, stored, options)
         directory_stamp.write_stamp(directory.path)
-        _check_names_of_generated_certificates(directory.path, options)
-        with ExitStack() as listeners:
-            timeout_seconds = 0.0 if directory.read_installation() is None else _PORT_RELEASE_TIMEOUT_SECONDS
-            listener = listeners.enter_context(
-                bind_listener(options.host, options.port, timeout_seconds=timeout_seconds)
-            )
-            storage = _bind_storage_ports(directory.path, options, listeners, timeout_seconds)
-            identity = _bind_identity_port(directory, options, listeners, timeout_seconds)
-            options = _bind_tls_server_ports(options, listeners, timeout_seconds)
-            plan = build_plan(directory, options, listener.fileno(), listener.getsockname()[1], storage, identity)
-            directory_stamp.hide_from_git(directory.path)
-            check_root_secrets_exist(plan)
-            announce_new_previews(directory, plan)
-            servers = (storage, identity, *select_tls_servers(options).values())
-            optional = [service.listener for service in servers if service is not None]
-            inherited = (listener.fileno(), *(descriptor for descriptor in optional if descriptor is not None))
-            return Watchdog((SUPERVISE_COMMAND, plan.to_json()), inherited, terminal.try_print_message).run()
+        return _run_with_file_or_last_settings(directory, options, stored)
     finally:
         os.close(lock)
 
 
-def _complete_options(data: Path, options: UpOptions) -> UpOptions:
-    """Add the options that are kept from the last start, and the trial image's TLS names; raises UsageError."""
-    kept = kept_options.read_kept_settings(data, options.given, has_identity_service=options.identity_port is not None)
-    kept |= kept_options.read_kept_quotas(data, options.given, options.request_quotas)
-    command_line = f"{options.command_line} {shlex.join(kept_options.list_words(kept))}".strip()
-    kept["request_quotas"] = (*kept.get("request_quotas", ()), *options.request_quotas)
-    options = replace(options, **kept, command_line=command_line)
-    if "--audit-keep" in options.given and not options.audit_archives:
-        _refuse_unless_repeated(
-            data, f"--audit-keep={options.audit_keep}", "--audit-keep has no effect", "add --audit-archive, or omit it"
-        )
-    if options.tls_cert is not None or "--no-tls" in options.given:
-        return options
-    # The trial image names itself here, because --tls-name in its entry point would rule out --tls-cert.
-    default_names = os.environ.get("KEYSTEAD_DEFAULT_TLS_NAMES", "").split()
-    return replace(options, tls_names=tuple(dict.fromkeys((*default_names, *options.tls_names))))
+def _run_with_file_or_last_settings(directory: DataDirectory, options: UpOptions, stored: StoredSettings) -> int:
+    """Start with the settings file. If an edit of it does not work, start with the last settings that did."""
+    file, last = directory.path / SETTINGS_FILE, stored.applied
+    failure = stored.error
+    if stored.file is not None:
+        has_edit = last is not None and bool(list_changes(last, stored.file))
+        try:
+            with ExitStack() as listeners:
+                plan = _prepare_start(directory, options, stored.file, last or stored.file, listeners)
+                up_options.save_and_announce(plan, stored, options)
+                status, has_failed = _run_watchdog(plan)
+            if not has_failed or not has_edit:
+                return status
+            failure = OperatorError(f"Keystead did not start with {file}", "correct the file")
+        except OperatorError as error:
+            if not has_edit:
+                if last is not None and isinstance(error, NotFoundError):
+                    error.details += (f"settings that no option names come from {file}",)
+                raise
+            failure = error
+    if last is None:
+        raise failure
+    with ExitStack() as listeners:
+        plan = _prepare_start(directory, options, last, last, listeners)
+        warning = f"warning: {file} is not applied, so the last settings that worked stay: {failure.problem}"
+        terminal.try_print_message(warning, failure.next_step)
+        up_options.announce_start(plan, last, last, options)
+        return _run_watchdog(plan)[0]
 
 
-def _refuse_unless_repeated(data: Path, option: str, problem: str, next_step: str) -> None:
-    """Raise UsageError for an option without effect. A restart only gets a message, because it must not fail."""
-    if option not in read_last_options(data):
-        raise UsageError(problem, next_step)
-    print_message(problem, next_step)
+def _prepare_start(
+    directory: DataDirectory, options: UpOptions, kept: HostSettings, last: HostSettings, listeners: ExitStack
+) -> StartupPlan:
+    """Check the settings with the options on top, and bind their ports in ``listeners``; raises OperatorError."""
+    chosen = up_options.apply_options(kept, options)
+    check_names_of_generated_certificates(directory.path, chosen, last)
+    options = up_options.complete_options(options, chosen)
+    timeout_seconds = 0.0 if directory.read_installation() is None else _PORT_RELEASE_TIMEOUT_SECONDS
+    listener = listeners.enter_context(bind_listener(options.host, options.port, timeout_seconds=timeout_seconds))
+    storage = _bind_storage_ports(directory.path, options, listeners, timeout_seconds)
+    identity = _bind_identity_port(directory, options, listeners, timeout_seconds)
+    options = _bind_tls_server_ports(options, listeners, timeout_seconds)
+    plan = build_plan(directory, options, listener.fileno(), listener.getsockname()[1], storage, identity)
+    supervised.configure_all(plan, describe_regions(plan))  # an override may have a value that its service rejects
+    directory_stamp.hide_from_git(directory.path)
+    check_root_secrets_exist(plan)
+    announce_new_previews(directory, plan)
+    return replace(plan, chosen=replace(chosen, region=plan.regions[0], account_id=plan.account_id))
+
+
+def describe_regions(plan: StartupPlan) -> list[supervised.RegionSpec]:
+    """Return the regions and their modules, without what only a start knows, to test the settings with them."""
+    data = Path(plan.data)
+    modules = {place: service_names.read_module_list(data / place.directory) for place in plan.region_directories}
+    return [supervised.RegionSpec(place, "", names) for place, names in modules.items()]
+
+
+def _run_watchdog(plan: StartupPlan) -> tuple[int, bool]:
+    """Return the exit status, and whether the start has failed."""
+    servers = (plan, plan.storage_service, plan.identity_service, *select_tls_servers(plan).values())
+    inherited = tuple(server.listener for server in servers if server is not None and server.listener is not None)
+    watchdog = Watchdog((SUPERVISE_COMMAND, plan.to_json()), inherited, terminal.try_print_message)
+    return watchdog.run(), watchdog.has_failed_to_start
 
 
 def announce_new_previews(directory: DataDirectory, plan: StartupPlan) -> None:
@@ -177,7 +173,7 @@ def _bind_storage_ports(
 
     The sockets stay open until the caller closes ``listeners``. Raises OperatorError.
     """
-    if options.storage_port is None:
+    if not options.storage:
         return None
     from keystead.host import object_store  # noqa: PLC0415  # slow to import, and often not needed
 
@@ -194,18 +190,19 @@ def _bind_identity_port(
     directory: DataDirectory, options: UpOptions, listeners: ExitStack, timeout_seconds: float
 ) -> IdentityEndpoint | None:
     """Return the identity service's port, if it is enabled. Its listening socket is added to ``listeners``."""
-    if options.identity_port is None:
+    if not options.identity and not options.is_development:
         return None
     installation = directory.read_installation()
-    if options.is_identity_optional and installation is not None:
+    if not options.identity and installation is not None:
         from keystead.admin.provision.optional_identity import check_identity_service_listed  # noqa: PLC0415  # slow to import
 
         if not check_identity_service_listed(directory.path, installation.domain):
             return None
     next_step = "choose another port with --identity-port"
+    is_port_chosen = "--identity-port" in options.given or options.identity_port != IDENTITY_PORT
     listener = listeners.enter_context(
         _bind_identity_service_port(options.host, options.port)
-        if options.derives_identity_port
+        if options.is_development and not is_port_chosen
         else bind_listener(options.host, options.identity_port, next_step, timeout_seconds)
     )
     return IdentityEndpoint(listener.getsockname()[1], listener.fileno())
@@ -232,9 +229,10 @@ def _bind_identity_service_port(host: str, front_end_port: int) -> socket.socket
     return bind_listener(host, 0)
 
 
-def _check_names_of_generated_certificates(data: Path, options: UpOptions) -> None:
-    """Raise UsageError for a new name that an existing certificate lacks."""
-    for service, names in service_table.select_generated_certificates(options, options.tls_names).items():
+def check_names_of_generated_certificates(data: Path, chosen: HostSettings, last: HostSettings) -> None:
+    """Raise UsageError for a new name that an existing certificate lacks. A restart only gets a message."""
+    accepted = service_table.select_generated_certificates(last, last.tls_names)
+    for service, names in service_table.select_generated_certificates(chosen, chosen.tls_names).items():
         option = "--tls-name" if service == service_names.FRONT_END_SERVICE else f"--{service}-tls-name"
         certificate = data / service / TLS_CERTIFICATE_FILE
         if not names or not presence.exists(certificate):
@@ -243,15 +241,17 @@ def _check_names_of_generated_certificates(data: Path, options: UpOptions) -> No
             known = {name.lower() for name in read_certificate_names(certificate)}
         except NotFoundError:
             continue  # the service reports a damaged certificate
-        for name in names if option in options.given else ():
-            if name.lower() not in known:
-                _refuse_unless_repeated(
-                    data,
-                    f"{option}={name}",
-                    f"{option} has no effect, because the existing certificate lacks {name}",
-                    "clients pin that certificate, so each of them would need a new one; "
-                    f"omit the name, or have the next start replace it: rm {shlex.quote(str(certificate))}",
-                )
+        for name in names:
+            if name.lower() in known or name in up_options.list_default_tls_names():
+                continue
+            problem = f"{option} has no effect, because the existing certificate lacks {name}"
+            step = (
+                "clients pin that certificate, so each of them would need a new one; "
+                f"omit the name, or have the next start replace it: rm {shlex.quote(str(certificate))}"
+            )
+            if name not in accepted.get(service, ()):
+                raise UsageError(problem, step)
+            print_message(problem, step)
 
 
 def _require_bounded_history(directory: DataDirectory) -> None:
@@ -282,7 +282,7 @@ def build_plan(
         raise UsageError("TLS needs a certificate and its key", "give both --tls-cert and --tls-key")
     request_quotas.parse_options(options.request_quotas)
     installation = directory.read_installation()
-    first = options.regions[0] if options.regions else None
+    first = options.regions[0] if options.regions else options.region
     region = resolve_immutable_setting(
         "region", first, None if installation is None else installation.region, DEFAULT_REGION
     )
@@ -296,7 +296,7 @@ def build_plan(
         _require_bounded_history(directory)
     if installation is not None and (warning := clone_checks.find_machine_warning(directory.path)):
         print_message(f"warning: {warning.what}", warning.next_step)
-    _check_files(options)
+    check_files(options)
     names = options.tls_names if options.tls_cert is None else read_certificate_names(options.tls_cert)
     warn_of_unreadable_ca_bundle(options.tls_cert)
     for certificate in (options.tls_cert, *(server.tls_cert for server in select_tls_servers(options).values())):
@@ -312,9 +312,6 @@ def build_plan(
         "port": port,
         "tls_cert": _resolve_optional_file(options.tls_cert),
         "tls_key": _resolve_optional_file(options.tls_key),
-        "attestation_roots": tuple([_resolve_file(path) for path in options.attestation_roots]),
-        "key_stores": _resolve_optional_file(options.key_stores, "TOML"),
-        "audit_archives": tuple(map(_make_absolute_unless_url, options.audit_archives)),
     }
     if options.tls_names:
         from keystead.admin.provision.setup.certificate_checks import check_tls_options  # noqa: PLC0415  # slow to import
@@ -322,7 +319,7 @@ def build_plan(
         check_tls_options(options.tls_cert, options.tls_key, options.tls_names, Path("/"))
         front_end = directory.path / service_names.FRONT_END_SERVICE
         checked |= {"tls_cert": front_end / TLS_CERTIFICATE_FILE, "tls_key": front_end / service_table.TLS_KEY_FILE}
-    checked |= {"account_id": account, "storage": storage, "identity": identity}
+    checked |= {"account_id": account, "storage": bool(storage), "identity": bool(identity)}
     checked |= {"storage_port": storage.port if storage else 0, "identity_port": identity.port if identity else 0}
     checked["object_store"] = None if storage is None else f"http://127.0.0.1:{storage.object_store_ports[0]}"
     return StartupPlan(
@@ -333,7 +330,8 @@ def build_plan(
         regions=regions,
         repositories=_choose_databases(directory, regions, options),
         is_development=options.is_development,
-        command_line=options.command_line,
+        storage_service=storage,
+        identity_service=identity,
         modules=len(options.devices) or cores.compute_module_count(cores.resolve_core_count(options.cores)),
         devices=_read_hsm_configurations(directory, options.devices),
     )
@@ -439,7 +437,7 @@ def read_certificate_names(certificate: Path) -> tuple[str, ...]:
         raise NotFoundError(f"cannot read a certificate in {path}", "name a PEM file with --tls-cert") from None
 
 
-def _check_files(options: UpOptions) -> None:
+def check_files(options: HostSettings) -> None:
     """Validate the files that the services will read; raises OperatorError.
 
     A service would report a bad file only in its log, so the files are checked here first. The code that parses each
@@ -461,7 +459,7 @@ def _check_files(options: UpOptions) -> None:
         load_backends(_resolve_file(options.key_stores, "TOML"), HostClock())
     check_archives(options.audit_archives)
     check_issuer_hosts(options.issuer_hosts)
-    check_identity_names(options.identity_names, has_service=options.identity_port is not None)
+    check_identity_names(options.identity_names, has_service=True)
 
 
 def check_identity_names(names: Sequence[str], *, has_service: bool) -> None:
@@ -530,11 +528,6 @@ def resolve_immutable_setting(name: str, requested: str | None, recorded: str | 
             f"omit the {name}, or specify {recorded} first. Another {name} needs a new data directory or host",
         )
     return recorded
-
-
-def _make_absolute_unless_url(destination: str) -> str:
-    """Return a URL unchanged, or the absolute path of a directory."""
-    return destination if "://" in destination else str(Path(destination).absolute())
 
 
 def _resolve_optional_file(path: Path | None, kind: str = "PEM") -> Path | None:

@@ -115,6 +115,18 @@ class Supervisor:
         """Stop a process, which is then started again like any other that exits."""
         await _stop_process(next(child for child, _ in self._children if child.spec.name == name))
 
+    async def replace(self, service: ProcessSpec) -> None:
+        """Stop a process, and start it again without delay. It keeps its place in the order of stopping."""
+        names = [child.spec.name for child, _ in self._children]
+        await self.remove(service.name)
+        self.add(service)
+        if service.name in names:
+            self._children.insert(names.index(service.name), self._children.pop())
+
+    def find_startup_error(self, name: str) -> OperatorError | None:
+        """Return why a process cannot start, if an operator has to act."""
+        return next((child.startup_error for child, _ in self._children if child.spec.name == name), None)
+
     async def remove(self, name: str) -> None:
         """Stop a process, and wait until it has exited."""
         for running in [running for running in self._children if running[0].spec.name == name]:

@@ -314,7 +314,7 @@ async def run_first_start(
         genesis = await create_domain(clients, founders, pin, clock, randomness, plan.quorum, settings)
         publish_genesis_document(system.HostDisk(location.directory / DOMAIN_DIRECTORY, public=True), genesis)
         served = supervised.RegionSpec(location, pinned[0].hex(), modules, plan.repositories.get(location.region))
-        supervisor.add(supervised.prepare_coordinator(served))
+        supervisor.add(*supervised.write_processes([supervised.configure_coordinator(served, plan)]))
         token = await propose_first_domain_key(next(iter(clients.values())), genesis, founders, clock, randomness)
         person = founders[0]
         request = sign_request_to_install_token(token, person.to_operator().id, person.key)
@@ -381,7 +381,7 @@ def _start_modules(
     for name, device in zip(names, plan.devices, strict=False):
         service_names.write_hsm_configuration(location.directory / name, device)
     for name in names:
-        for spec in supervised.prepare_module(name, plan, location):
+        for spec in supervised.write_processes(supervised.configure_module(name, plan, location)):
             supervisor.add(spec)
 
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.bootstrap.runtime.process import run_event_loop, wait_for_stop_signal
+from keystead.bootstrap.supervisor import settings_changes
 from keystead.bootstrap.supervisor.backup_writer import watch_backup_requests
 from keystead.bootstrap.supervisor.children import Supervisor
 from keystead.bootstrap.supervisor.watchdog import READY_STATUS_BYTE
@@ -89,12 +90,15 @@ def _run_startup_plan(argument: str, ready: Callable[[], object], timeout_second
     plan = StartupPlan.from_json(argument)
     os.chdir(plan.data)
     os.umask(0o077)
+    if timeout_seconds is None:  # a restart, since whose plan the settings may have changed
+        plan = settings_changes.follow_applied_settings(plan)
     for location in plan.region_directories:
         _prepare_region(plan, location)
     if timeout_seconds is not None:
         directories = [location.directory for location in plan.region_directories]
         timeout_seconds = extend_startup_timeout(timeout_seconds, *directories)
         _forget_earlier_runs(directories)
+        settings_changes.remove_request()
     run_event_loop(_supervise_until_stopped(plan, ready, timeout_seconds))
 
 
@@ -116,9 +120,13 @@ def _prepare_region(plan: StartupPlan, location: RegionDirectory) -> None:
         directory.begin_initialization()
     for subdirectory in (RUN_DIRECTORY, LOG_DIRECTORY):
         (location.directory / subdirectory).mkdir(exist_ok=True)
+    _create_service_keys(plan, location)
+
+
+def _create_service_keys(plan: StartupPlan, location: RegionDirectory) -> None:
     trusted = {name: service.is_enabled(plan) for name, service in SERVICES.items() if service.publishes_key}
     if location.is_initial_region:  # an existing domain may not list it; an operator then adds its key
-        trusted[service_names.IDENTITY_SERVICE] = plan.identity is not None
+        trusted[service_names.IDENTITY_SERVICE] = plan.identity_service is not None
         trusted |= dict.fromkeys(select_tls_servers(plan), True)
     for name, is_needed in trusted.items():  # modules read its public key when they start
         if is_needed:
@@ -179,13 +187,16 @@ async def _start_and_watch_services(
     loop = asyncio.get_running_loop()
     started_at = loop.time()
     regions = await _await_startup(_start_all_services(plan, supervisor), plan, supervisor, timeout_seconds)
+    settings_changes.record_settings(plan)
     await _warn_of_lost_changes(plan)
     banner = format_ready_banner(plan, endpoint.read_credentials(Path()), loop.time() - started_at)
     # Before the banner: once it is shown, the watchdog must keep restarting the supervisor.
     ready()
     try_print_lines(*banner.split("\n"))
     writers = [watch_backup_requests(location.directory) for location in plan.region_directories]
-    await asyncio.gather(_watch_module_list(plan, supervisor, regions), _watch_object_store(plan, supervisor), *writers)
+    await asyncio.gather(
+        _watch_modules_and_settings(plan, supervisor, regions), _watch_object_store(plan, supervisor), *writers
+    )
 
 
 async def _warn_of_lost_changes(plan: StartupPlan) -> None:
@@ -205,7 +216,7 @@ async def _warn_of_lost_changes(plan: StartupPlan) -> None:
 
 async def _watch_object_store(plan: StartupPlan, supervisor: Supervisor) -> None:
     """Restart the embedded object store whenever a full disk has left it unable to write."""
-    if plan.storage is None:
+    if plan.storage_service is None:
         return
     from keystead.host import seaweedfs_recovery  # noqa: PLC0415  # see _start_remaining_services
 
@@ -215,10 +226,10 @@ async def _watch_object_store(plan: StartupPlan, supervisor: Supervisor) -> None
         await supervisor.restart(OBJECT_STORE_DIRECTORY.name)
 
 
-async def _watch_module_list(
+async def _watch_modules_and_settings(
     plan: StartupPlan, supervisor: Supervisor, regions: tuple[supervised.RegionSpec, ...]
 ) -> None:
-    """Start and stop modules as the module list changes."""
+    """Start and stop modules as the module list changes, and apply the settings that an operator requests."""
     roster_errors: dict[RegionDirectory, str] = {}
     while True:
         await asyncio.sleep(MODULE_LIST_POLL_INTERVAL_SECONDS)
@@ -227,6 +238,7 @@ async def _watch_module_list(
             if desired != served:
                 regions = (*regions[:number], desired, *regions[number + 1 :])
                 await _apply_module_list_change(plan, supervisor, regions, desired, served)
+        plan = await settings_changes.serve_request(plan, supervisor, regions, _create_service_keys)
 
 
 def _read_desired_modules(
@@ -257,11 +269,9 @@ async def _apply_module_list_change(
     location = desired.location
     for name in desired.modules:
         if name not in running.modules:
-            for spec in supervised.prepare_module(name, plan, location):
+            for spec in supervised.write_processes(supervised.configure_module(name, plan, location)):
                 supervisor.add(spec)
-    # These calls only rewrite the configuration files. The services are already running, and reload those files.
-    supervised.prepare_coordinator(desired)
-    supervised.prepare_services(plan, regions)
+    supervised.write_processes(supervised.configure_all(plan, regions))  # the running services reload these files
     if gone := set(running.modules) - set(desired.modules):
         await asyncio.sleep(DISCONNECT_GRACE_SECONDS)
         for name in sorted(gone):
@@ -329,12 +339,12 @@ async def _start_all_services(plan: StartupPlan, supervisor: Supervisor) -> tupl
     regions = (served, *await asyncio.gather(*(_start_region(plan, location, supervisor) for location in further)))
     _start_remaining_services(plan, supervisor, regions)
     await _wait_for_front_end(plan)
-    if plan.storage is not None:
+    if plan.storage_service is not None:
         from keystead.host.object_store import wait_until_usable  # noqa: PLC0415  # see _start_remaining_services
 
-        await wait_until_usable(plan.storage.object_store_ports)
-    if plan.identity is not None and not await endpoint.wait_for_identity_service(
-        plan.host, plan.identity.port, tls=plan.tls_cert is not None
+        await wait_until_usable(plan.storage_service.object_store_ports)
+    if plan.identity_service is not None and not await endpoint.wait_for_identity_service(
+        plan.host, plan.identity_service.port, tls=plan.tls_cert is not None
     ):
         try_print_message(
             "the domain does not list the identity service",
@@ -380,12 +390,12 @@ def _start_remaining_services(
     plan: StartupPlan, supervisor: Supervisor, regions: Sequence[supervised.RegionSpec]
 ) -> None:
     """Start all services except the modules and coordinators, which are already running."""
-    if plan.storage is not None:
+    if plan.storage_service is not None:
         from keystead.host import object_store  # noqa: PLC0415  # slow to import, and often not needed
 
-        ports = plan.storage.object_store_ports
+        ports = plan.storage_service.object_store_ports
         supervisor.add(
-            object_store.prepare_object_store(plan.storage.weed, ports, HostClock().now(), SystemRandomness())
+            object_store.prepare_object_store(plan.storage_service.weed, ports, HostClock().now(), SystemRandomness())
         )
         if warning := object_store.check_durability():
             try_print_message(warning)
@@ -395,7 +405,8 @@ def _start_remaining_services(
         ensure_server_certificate(Path(name), names)
     DataDirectory(Path()).remember_regions()
     supervised.write_trusted_regions_file(regions)
-    for process in supervised.prepare_services(plan, regions):
+    supervised.remove_unused_files(plan)
+    for process in supervised.write_processes(supervised.configure_services(plan, regions)):
         supervisor.add(process)
 
 
@@ -420,9 +431,9 @@ async def _start_region(plan: StartupPlan, location: RegionDirectory, supervisor
     for name in served.modules:
         # The modules form a group, so that one that cannot open its state file (which happens after some restores) does
         # not stop the others.
-        for spec in supervised.prepare_module(name, plan, location):
+        for spec in supervised.write_processes(supervised.configure_module(name, plan, location)):
             supervisor.add(replace(spec, group=location.region))
-    supervisor.add(supervised.prepare_coordinator(served))
+    supervisor.add(*supervised.write_processes([supervised.configure_coordinator(served, plan)]))
     return served
 
 

@@ -62,6 +62,11 @@ class Watchdog:
         self._preexisting_children = _list_child_pids()
         """If a shell started this process with ``exec``, these are the shell's children, which are not waited for."""
 
+    @property
+    def has_failed_to_start(self) -> bool:
+        """After ``run``, whether it has ended by itself before keys were usable."""
+        return not self._was_ready and not self._signals
+
     def run(self) -> int:
         """Run the supervisor, restart it whenever it crashes, and return the exit status.
 

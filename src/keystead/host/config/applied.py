@@ -62,6 +62,21 @@ def write_record(generated: Path, settings: HostSettings) -> None:
     _open_copies(generated).write(_RECORD_FILE, msgspec.json.format(content))
 
 
+def has_record(generated: Path) -> bool:
+    """Whether any settings were applied."""
+    return presence.exists(generated / APPLIED_DIRECTORY / _RECORD_FILE)
+
+
+def is_generated(file: Path) -> bool:
+    """Whether a service's file was generated from a settings file, and not by an older version."""
+    return _HEADER.encode() in file.read_bytes()
+
+
+def adopt_file(file: Path, content: bytes) -> None:
+    """Record what the applied settings cover of an older version's file. Any other content counts as an edit."""
+    _open_copies(file.parent).write(file.name, content)
+
+
 def format_generated_file(configuration: msgspec.Struct) -> bytes:
     """Return the content of a service's file."""
     return (_HEADER + toml_io.dump(configuration)).encode()

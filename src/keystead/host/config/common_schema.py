@@ -1,22 +1,17 @@
 """The fields that the configuration files of several services share."""
 
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 
 DEFAULT_AUDIT_RETENTION_DAYS: Final = 30
 """How long archived audit files stay on the module's disk by default."""
 
-T = TypeVar("T")
-SET_BY_UP_COMMAND_ANNOTATION: Final = "set by keystead up"
-SetByUp: TypeAlias = Annotated[T, SET_BY_UP_COMMAND_ANNOTATION]
-"""Marks an optional field that ``keystead up`` sets at each start. Edits of other optional fields are preserved."""
-
 
 class BaseServiceConfiguration(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """The fields that the configurations of all services share."""
 
-    monitoring: SetByUp[str | None] = None
+    monitoring: str | None = None
     """Address at which the service reports health and metrics, such as ``unix:run/NAME.monitoring.sock``."""
 
 
@@ -30,12 +25,12 @@ class CachingServiceConfiguration(BaseServiceConfiguration, frozen=True, forbid_
 class AuditTrailConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """Fields of every service that has an audit trail."""
 
-    audit_listen: SetByUp[str | None] = None
+    audit_listen: str | None = None
     """Address at which the archiver, and for a module also the event reader, reads the audit trail; the group of the
     socket's directory may connect, or only this user."""
-    archiver: SetByUp[str] = ""
+    archiver: str = ""
     """OpenSSH public key file of the archiver; without it, no audit file is ever removed."""
-    audit_keep: SetByUp[Annotated[int, msgspec.Meta(ge=0)]] = DEFAULT_AUDIT_RETENTION_DAYS
+    audit_keep: Annotated[int, msgspec.Meta(ge=0)] = DEFAULT_AUDIT_RETENTION_DAYS
     """Days for which archived audit files stay on this disk."""
     audit_share: Annotated[float, msgspec.Meta(gt=0, le=1)] = 0.5
     """Maximum size of the trail, as a fraction of its size plus free space; above it, archived files expire earlier."""

@@ -9,7 +9,6 @@ import msgspec
 
 from keystead.host.config.common_schema import (
     AuditTrailConfiguration,
-    SetByUp,
 )
 
 AUDIT_DIRECTORY: Final = "audit"
@@ -34,20 +33,20 @@ class ModuleConfiguration(AuditTrailConfiguration, frozen=True, forbid_unknown_f
     """Refuse to start as root, or without ``memfd_secret``, an unlimited RLIMIT_MEMLOCK or syscall filters."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket; otherwise only its user may."""
-    root_slot: SetByUp[Literal["file", "memory", "pkcs11"]] = "file"
+    root_slot: Literal["file", "memory", "pkcs11"] = "file"
     """Where the root secret that encrypts the module's file is stored: in another file, only in the memory of
     ``keepers``, or in the hardware security module behind ``device``."""
-    device: SetByUp[str] = ""
+    device: str = ""
     """Address of the device service for the module's HSM; required if ``root_slot`` is ``pkcs11``."""
-    keeper: SetByUp[str | None] = None
+    keeper: str | None = None
     """Address at which the module holds the root secrets of the host's other modules; only this user may connect."""
-    keepers: SetByUp[str] = ""
+    keepers: str = ""
     """Pattern of the ``keeper`` sockets, such as ``/run/keystead/module-*/keeper``; for root secrets in memory."""
-    attestation_roots: SetByUp[list[str]] = []
+    attestation_roots: list[str] = []
     """PEM files with the root certificates of attestation documents; without any, recipients are rejected."""
-    key_stores: SetByUp[list[str]] = []
+    key_stores: list[str] = []
     """OpenSSH public key files of the trusted key store services; without any, there are no custom key stores."""
-    partners: SetByUp[str] = ""
+    partners: str = ""
     """TOML file with the domains of other regions that share keys; reloaded at runtime."""
 
 

@@ -15,7 +15,6 @@ from keystead.host.config.common_schema import (
     AuditTrailConfiguration,
     BaseServiceConfiguration,
     CachingServiceConfiguration,
-    SetByUp,
 )
 
 IAM_AUDIT_TRAIL_DIRECTORY_PREFIX: Final = "trail-"
@@ -89,11 +88,11 @@ class ServedRegionConfiguration(RegionConfiguration, frozen=True, forbid_unknown
     """SQLite file of the region's key repository, or the ``postgresql://`` URL of a database."""
     standby_seconds: Annotated[int, msgspec.Meta(ge=0, le=60)] = 60
     """Seconds for which keys are read from a standby while no primary responds; changes can be missed that long."""
-    key_stores: SetByUp[str] = ""
+    key_stores: str = ""
     """Address of the region's key store service; empty if it has none."""
     remote_key_stores: list[str] = []
     """Addresses of the key store services on other hosts, used when this host's is not active; only one may be."""
-    events: SetByUp[str] = ""
+    events: str = ""
     """Address of the host's event reader, for LookupEvents; empty if it has none. Reloaded at runtime."""
     remote_events: list[str] = []
     """Addresses of the event readers of other hosts; reloaded at runtime."""
@@ -112,21 +111,21 @@ class AuthenticationConfiguration(AuditTrailConfiguration, frozen=True, forbid_u
     """Regions that requests may be signed for, each with its own domain; the first one lists the front ends."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket; otherwise only its user may."""
-    register: SetByUp[str] = ""
+    register: str = ""
     """``postgresql://`` URL of the database through which hosts share the encrypted identity store."""
     longest_presigned_url: Annotated[int, msgspec.Meta(ge=1, le=604_800)] = 604_800
     """Maximum lifetime of a presigned URL for the storage service, in seconds, regardless of what the URL states."""
     others: list[str] = []
     """Addresses of authentication services on other hosts, from which a new host gets the identity store's key."""
-    key_stores: SetByUp[list[str]] = []
+    key_stores: list[str] = []
     """OpenSSH public key files of the key store services that may get the keys of the key store registry."""
     hosts: str = ""
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; reloaded at runtime."""
-    cores: SetByUp[Annotated[int, msgspec.Meta(ge=0)]] = 1
+    cores: Annotated[int, msgspec.Meta(ge=0)] = 1
     """Number of cores of the host, or 0 for all usable ones; the service runs one process per six cores."""
-    fetcher: SetByUp[str] = ""
+    fetcher: str = ""
     """Address of the fetcher, which gets the keys of identity providers; empty if there is none."""
-    request_quotas: SetByUp[dict[str, float]] = {}
+    request_quotas: dict[str, float] = {}
     """Requests per second to AWS STS and AWS IAM, by the name of the quota; ``all`` sets those that are not named."""
 
 
@@ -141,21 +140,21 @@ class CryptographyConfiguration(CachingServiceConfiguration, frozen=True, forbid
     """Address of the authentication service on this host; reloaded at runtime."""
     remote_authentication: list[str] = []
     """Addresses of the authentication services on other hosts, for failover in this order; reloaded at runtime."""
-    host: SetByUp[str] = "127.0.0.1"
+    host: str = "127.0.0.1"
     """Address to listen on."""
-    port: SetByUp[int] = 7600
+    port: int = 7600
     """Port to listen on."""
-    listener: SetByUp[int | None] = None
+    listener: int | None = None
     """File descriptor of an inherited listening socket; host and port are then only informative."""
-    tls_cert: SetByUp[str | None] = None
+    tls_cert: str | None = None
     """Certificate chain, PEM; reloaded at runtime. Without it the front end speaks plain HTTP."""
-    tls_key: SetByUp[str | None] = None
+    tls_key: str | None = None
     """Private key of the certificate, PEM without a passphrase; reloaded at runtime."""
-    request_quotas: SetByUp[dict[str, float]] = {}
+    request_quotas: dict[str, float] = {}
     """Requests per second for each account, by quota; ``all`` for quotas not named, inf for no limit."""
     front_ends: Annotated[int, msgspec.Meta(ge=0)] = 1
     """Number of hosts that each allow a share of these quotas; 0 for all joined hosts. Reloaded at runtime."""
-    most_keys: SetByUp[Annotated[int, msgspec.Meta(ge=1)]] = MAX_KEYS_PER_ACCOUNT
+    most_keys: Annotated[int, msgspec.Meta(ge=1)] = MAX_KEYS_PER_ACCOUNT
     """Maximum number of keys of an account in each region, in any state; existing keys stay."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
@@ -167,7 +166,7 @@ class CryptographyConfiguration(CachingServiceConfiguration, frozen=True, forbid
     """Addresses at which other hosts report their time, by host name; reloaded at runtime."""
     link: str = ""
     """Address at which this host's link learns whether this front end can serve requests; reloaded at runtime."""
-    cores: SetByUp[Annotated[int, msgspec.Meta(ge=0)]] = 1
+    cores: Annotated[int, msgspec.Meta(ge=0)] = 1
     """Number of cores of the host, or 0 for all usable ones; the front end runs one process per two cores."""
     trusted_proxies: list[str] = []
     """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
@@ -188,23 +187,23 @@ class StorageConfiguration(CachingServiceConfiguration, frozen=True, forbid_unkn
     """File with two lines: the access key ID and the secret access key for the object store."""
     object_store_region: str = "us-east-1"
     """Region that requests to the object store are signed for, and in which buckets are created."""
-    object_store_folder: SetByUp[str | None] = None
+    object_store_folder: str | None = None
     """Data directory of the object store, if it is on this host. No objects are stored in the last 1 % of that disk."""
     remote_authentication: list[str] = []
     """Addresses of authentication services on other hosts; reloaded at runtime."""
-    host: SetByUp[str] = "127.0.0.1"
+    host: str = "127.0.0.1"
     """Address to listen on."""
-    port: SetByUp[int] = 7680
+    port: int = 7680
     """Port to listen on."""
-    listener: SetByUp[int | None] = None
+    listener: int | None = None
     """File descriptor of an inherited listening socket; host and port are then only informative."""
-    domain_name: SetByUp[str] = "localhost"
+    domain_name: str = "localhost"
     """Host name of the service; clients may prefix it with a bucket name, as in ``BUCKET.localhost``."""
-    tls_cert: SetByUp[str | None] = None
+    tls_cert: str | None = None
     """Certificate chain, PEM; reloaded at runtime. Without it the service speaks plain HTTP."""
-    tls_key: SetByUp[str | None] = None
+    tls_key: str | None = None
     """Private key of the certificate, PEM without a passphrase; reloaded at runtime."""
-    request_quotas: SetByUp[dict[str, float]] = {}
+    request_quotas: dict[str, float] = {}
     """Requests per second to modules for each account, by quota; ``all`` for quotas not named, inf for no limit."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
@@ -229,15 +228,15 @@ class IdentityConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknow
     """Address of the authentication service on this host; reloaded at runtime."""
     remote_authentication: list[str] = []
     """Addresses of the authentication services on other hosts, for failover in this order; reloaded at runtime."""
-    host: SetByUp[str] = "127.0.0.1"
+    host: str = "127.0.0.1"
     """Address to listen on."""
-    port: SetByUp[int] = 7690
+    port: int = 7690
     """Port to listen on."""
-    listener: SetByUp[int | None] = None
+    listener: int | None = None
     """File descriptor of an inherited listening socket; host and port are then only informative."""
-    tls_cert: SetByUp[str | None] = None
+    tls_cert: str | None = None
     """Certificate chain, PEM; reloaded at runtime. Without it the service speaks plain HTTP."""
-    tls_key: SetByUp[str | None] = None
+    tls_key: str | None = None
     """Private key of the certificate, PEM without a passphrase; reloaded at runtime. Not the front end's key."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
@@ -245,7 +244,7 @@ class IdentityConfiguration(BaseServiceConfiguration, frozen=True, forbid_unknow
     """Whether members of the process's group may connect to ``monitoring``; otherwise only its user may."""
     hosts: str = ""
     """TOML file with the other hosts of the domain, which ``keystead host`` writes; reloaded at runtime."""
-    names: SetByUp[list[Annotated[str, msgspec.Meta(pattern=HOST_AND_PORT_PATTERN)]]] = []
+    names: list[Annotated[str, msgspec.Meta(pattern=HOST_AND_PORT_PATTERN)]] = []
     """Each ``HOST`` or ``HOST:PORT`` in clients' URLs. Requests signed for others are rejected; empty accepts all."""
     trusted_proxies: list[str] = []
     """Addresses or CIDR ranges of load balancers. Their connections must begin with a PROXY protocol header."""
@@ -266,15 +265,15 @@ class KmipConfiguration(CachingServiceConfiguration, frozen=True, forbid_unknown
     """Private key of the certificate, PEM without a passphrase; reloaded at runtime. Not the front end's key."""
     remote_authentication: list[str] = []
     """Addresses of the authentication services on other hosts, for failover in this order; reloaded at runtime."""
-    host: SetByUp[str] = "127.0.0.1"
+    host: str = "127.0.0.1"
     """Address to listen on."""
-    port: SetByUp[int] = KMIP_PORT
+    port: int = KMIP_PORT
     """Port to listen on."""
-    listener: SetByUp[int | None] = None
+    listener: int | None = None
     """File descriptor of an inherited listening socket; host and port are then only informative."""
-    request_quotas: SetByUp[dict[str, float]] = {}
+    request_quotas: dict[str, float] = {}
     """Requests per second for each account, by quota; ``all`` for quotas not named, inf for no limit."""
-    most_keys: SetByUp[Annotated[int, msgspec.Meta(ge=1)]] = MAX_KEYS_PER_ACCOUNT
+    most_keys: Annotated[int, msgspec.Meta(ge=1)] = MAX_KEYS_PER_ACCOUNT
     """Maximum number of keys of an account, in any state; each KMIP object has one."""
     max_objects_per_client: Annotated[int, msgspec.Meta(ge=1)] | None = None
     """Objects of one client, with those that it destroyed in the last 30 days; by default half of ``most_keys``."""
@@ -345,15 +344,15 @@ class KeyStoresConfiguration(BaseServiceConfiguration, frozen=True, forbid_unkno
     """Hexadecimal ID of the domain whose modules it serves."""
     backing: str
     """TOML file with the backends of custom key stores; its fields are in the next two tables."""
-    request_quotas: SetByUp[dict[str, float]] = {}
+    request_quotas: dict[str, float] = {}
     """Requests per second by quota, of which only ``CustomKeyStore`` counts here; the rates of AWS by default."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket; otherwise only its user may."""
-    register: SetByUp[str] = ""
+    register: str = ""
     """``postgresql://`` URL of the database through which hosts share the encrypted registry; one service is active."""
     name: str = ""
     """Name of this service among those that share key stores; by default that of its host."""
-    authentication: SetByUp[str] = ""
+    authentication: str = ""
     """Address of the authentication service, which has the key store registry's keys; empty to use a local key."""
     metrics_port: int | None = None
     """Port on the loopback address for Prometheus metrics; none by default."""
@@ -506,7 +505,7 @@ class HardwareSecurityModule(msgspec.Struct, frozen=True, forbid_unknown_fields=
     """Label of the device's token in that library."""
     pin_file: str
     """File with the PIN of the token's user. A PIN that the device rejects is not retried until the file changes."""
-    domain_keys: SetByUp[bool] = False
+    domain_keys: bool = False
     """Whether the domain keys also stay in the device, and never enter a process; fixed when the module is added."""
 
 
@@ -518,11 +517,11 @@ class DeviceConfiguration(HardwareSecurityModule, frozen=True, forbid_unknown_fi
     """Directory of the device service's state; only this service may read it."""
     listen: str
     """Address for the security module, such as ``unix:run/device-1.sock``."""
-    domain_directory: SetByUp[str] = ""
+    domain_directory: str = ""
     """Directory in which the domain's documents are published; needed to give domain keys to the domain's members."""
-    domain_file: SetByUp[str] = ""
+    domain_file: str = ""
     """File with the hexadecimal ID of that domain, such as the module's ``pin``."""
     group_may_connect: bool = False
     """Whether members of the process's group may connect to its socket; otherwise only its user may."""
-    monitoring: SetByUp[str | None] = None
+    monitoring: str | None = None
     """Address at which the service reports health and metrics, such as ``unix:run/device-1.monitoring.sock``."""

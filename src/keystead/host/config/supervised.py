@@ -1,30 +1,20 @@
-"""Writes the configuration files of the services that ``keystead up`` runs, and describes their processes.
+"""Generates the configuration of the services that ``keystead up`` runs, and describes their processes."""
 
-When a file is rewritten, the operator's edits are preserved for fields that ``keystead up`` has no option for.
-"""
-
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from os.path import relpath
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from keystead.errors import OperatorError
 from keystead.host import service_names
-from keystead.host.config import schema, service_table
+from keystead.host.config import applied, schema, service_table
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.module_schema import PartnerDomain, TrustedRegionsConfiguration
-from keystead.host.config.operator_edits import preserve_edits
+from keystead.host.config.overrides import apply_overrides
 from keystead.host.config.service_table import SINGLE_INSTANCE_SERVICES, Service
-from keystead.host.config.supervised_settings import (
-    OPTIONS_FILE,
-    SupervisedSettings,
-    is_restored,
-    read_restored_settings,
-)
-from keystead.host.config.toml_io import dump, load, replace_fields
+from keystead.host.config.toml_io import dump, load
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     LOG_DIRECTORY,
@@ -36,7 +26,6 @@ from keystead.host.data_directory import (
 )
 from keystead.host.plan import ProcessSpec, StartupPlan
 from keystead.host.system import HostDisk
-from keystead.host.terminal import try_print_message
 from keystead.primitives import presence
 
 _TRUSTED_REGIONS_FILE: Final = RUN_DIRECTORY / "partners.toml"
@@ -102,30 +91,37 @@ class RegionSpec(msgspec.Struct, frozen=True):
         return replace(self, location=RegionDirectory(self.location.region, Path())).build_shared_configuration()
 
 
-def prepare_module(name: str, plan: StartupPlan, location: RegionDirectory) -> tuple[ProcessSpec, ...]:
-    """Write a security module's configuration, and return the processes to start for it.
+class Process(NamedTuple):
+    """A service of a region, with its configuration."""
 
-    If the module uses an HSM, the service that accesses the HSM comes first.
-    """
-    root_slot = service_names.detect_root_slot(location.directory / name)
-    module = _prepare_process(
-        name,
-        service_names.SECURITY_MODULE,
-        service_table.configure_module(name, root_slot, plan, _PATHS_USED_BY_UP_COMMAND),
-        location,
-    )
-    return (prepare_hsm_service(name, location), module) if root_slot == "pkcs11" else (module,)
+    name: str
+    location: RegionDirectory
+    configuration: msgspec.Struct
 
 
-def prepare_hsm_service(module: str, location: RegionDirectory) -> ProcessSpec:
-    """Write the configuration of the service that accesses a security module's HSM, and return the process to start."""
-    device = load(location.directory / module / service_names.HSM_CONFIG_FILE, schema.HardwareSecurityModule)
-    configuration = service_table.configure_hsm_service(
-        module, device, service_names.locate_domain_id_file_of_module(module), _PATHS_USED_BY_UP_COMMAND
-    )
-    return _prepare_process(
-        service_names.format_device_service_name(module), service_names.HSM_SERVICE_PREFIX, configuration, location
-    )
+def configure_all(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[Process]:
+    """Return every process of the host, with the modules last; raises UsageError for an invalid override."""
+    processes = [*(configure_coordinator(served, plan) for served in regions), *configure_services(plan, regions)]
+    for served in regions:
+        processes += (process for name in served.modules for process in configure_module(name, plan, served.location))
+    return processes
+
+
+def configure_module(name: str, plan: StartupPlan, location: RegionDirectory) -> list[Process]:
+    """Return a security module. If it uses an HSM, the service that accesses the HSM comes first."""
+    directory = Path(plan.data) / location.directory / name
+    root_slot = service_names.detect_root_slot(directory)
+    configuration = service_table.configure_module(name, root_slot, plan, _PATHS_USED_BY_UP_COMMAND)
+    module = _describe_process(name, configuration, plan, location)
+    return [configure_hsm_service(name, directory, plan, location), module] if root_slot == "pkcs11" else [module]
+
+
+def configure_hsm_service(module: str, directory: Path, settings: HostSettings, location: RegionDirectory) -> Process:
+    """Return the service that accesses the HSM of the security module with this directory."""
+    hsm = load(directory / service_names.HSM_CONFIG_FILE, schema.HardwareSecurityModule)
+    domain_file = service_names.locate_domain_id_file_of_module(module)
+    device = service_table.configure_hsm_service(module, hsm, domain_file, _PATHS_USED_BY_UP_COMMAND)
+    return _describe_process(service_names.format_device_service_name(module), device, settings, location)
 
 
 def write_trusted_regions_file(regions: Sequence[RegionSpec]) -> None:
@@ -144,23 +140,17 @@ def write_trusted_regions_file(regions: Sequence[RegionSpec]) -> None:
         )
 
 
-def prepare_coordinator(served: RegionSpec, settings: HostSettings = HostSettings()) -> ProcessSpec:  # noqa: B008
-    """Write the configuration of a region's coordinator, and return the process to start."""
-    configuration = service_table.configure_coordinator(
-        settings, served.build_local_configuration(), _PATHS_USED_BY_UP_COMMAND
-    )
-    return _prepare_process(
-        service_names.COORDINATOR_SERVICE, service_names.COORDINATOR_SERVICE, configuration, served.location
-    )
+def configure_coordinator(served: RegionSpec, settings: HostSettings) -> Process:
+    """Return a region's coordinator."""
+    region = served.build_local_configuration()
+    configuration = service_table.configure_coordinator(settings, region, _PATHS_USED_BY_UP_COMMAND)
+    return _describe_process(service_names.COORDINATOR_SERVICE, configuration, settings, served.location)
 
 
-def prepare_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[ProcessSpec]:
-    """Write the configuration of each enabled service except modules and coordinators, and return the processes."""
-    HostDisk(RUN_DIRECTORY).write(OPTIONS_FILE, plan.command_line.encode())
+def configure_services(plan: StartupPlan, regions: Sequence[RegionSpec]) -> list[Process]:
+    """Return each enabled service except modules and coordinators."""
     return [
-        _prepare_process(
-            service.name, service.name, _configure_service(service, served, plan, regions), served.location
-        )
+        _describe_process(service.name, _configure_service(service, served, plan, regions), plan, served.location)
         for service, served in _list_enabled_services(plan, regions)
         if service.name != service_names.COORDINATOR_SERVICE
     ]
@@ -202,20 +192,20 @@ def _configure_service(
             configuration = service_table.configure_key_stores(
                 plan, plan.key_stores, region, database, _PATHS_USED_BY_UP_COMMAND, authentication
             )
-        case service_names.STORAGE_SERVICE if plan.storage is not None and plan.object_store is not None:
+        case service_names.STORAGE_SERVICE if plan.storage_service is not None and plan.object_store is not None:
             storage = service_table.configure_storage(
-                replace(plan, port=plan.storage.port),
+                replace(plan, port=plan.storage_service.port),
                 all_regions,
                 _PATHS_USED_BY_UP_COMMAND,
                 object_store=plan.object_store,
                 known_as=plan.known_as,
-                listener=plan.storage.listener,
+                listener=plan.storage_service.listener,
             )
             configuration = replace(storage, object_store_folder=str(OBJECT_STORE_DIRECTORY))
-        case service_names.IDENTITY_SERVICE if plan.identity is not None:
-            settings = replace(plan, port=plan.identity.port)
+        case service_names.IDENTITY_SERVICE if plan.identity_service is not None:
+            settings = replace(plan, port=plan.identity_service.port)
             configuration = service_table.configure_identity_service(
-                settings, region, _PATHS_USED_BY_UP_COMMAND, plan.identity.listener
+                settings, region, _PATHS_USED_BY_UP_COMMAND, plan.identity_service.listener
             )
         case service_names.METRICS_SERVICE if plan.metrics_port is not None:
             configuration = service_table.configure_metrics(
@@ -240,35 +230,35 @@ def format_process_name(name: str, location: RegionDirectory) -> str:
     return name if location.is_initial_region else f"{location.region}/{name}"
 
 
-def _prepare_process(name: str, kind: str, configuration: msgspec.Struct, location: RegionDirectory) -> ProcessSpec:
-    path = RUN_DIRECTORY / f"{name}.toml"
-    configuration = _apply_edits(configuration, location.directory / path)
-    # Replaced atomically: the running process reloads it periodically.
-    HostDisk(location.directory / RUN_DIRECTORY).write(path.name, dump(configuration).encode())
-    listener = getattr(configuration, "listener", None)
-    sockets = dict.fromkeys(_SERVICES_AWAITED_AT_MONITORING_SOCKET, RUN_DIRECTORY / f"{name}.monitoring.sock")
-    return ProcessSpec(
-        name=format_process_name(name, location),
-        arguments=("serve", kind, "--config", str(path)),
-        log=(location.directory / LOG_DIRECTORY / f"{name}.log").absolute(),
-        inherited_descriptors=() if listener is None else (listener,),
-        directory=location.directory,
-        socket=RUN_DIRECTORY / f"{name}.sock" if hasattr(configuration, "listen") else sockets.get(name),
-    )
+def _describe_process(
+    name: str, configuration: msgspec.Struct, settings: HostSettings, location: RegionDirectory
+) -> Process:
+    return Process(name, location, apply_overrides(f"{location.region}/{name}", configuration, settings))
 
 
-def _apply_edits[Configuration: msgspec.Struct](generated: Configuration, path: Path) -> Configuration:
-    """Return a newly generated configuration, keeping any edits that the operator made to the file at ``path``.
+def write_processes(processes: Iterable[Process]) -> list[ProcessSpec]:
+    """Write the configurations, which running processes reload, and return how to start each process."""
+    specs = []
+    for name, location, configuration in processes:
+        applied.write_generated_files(location.directory / RUN_DIRECTORY, {name: configuration})
+        listener = getattr(configuration, "listener", None)
+        sockets = dict.fromkeys(_SERVICES_AWAITED_AT_MONITORING_SOCKET, RUN_DIRECTORY / f"{name}.monitoring.sock")
+        spec = ProcessSpec(
+            name=format_process_name(name, location),
+            arguments=("serve", name.partition("-")[0], "--config", str(RUN_DIRECTORY / f"{name}.toml")),
+            log=(location.directory / LOG_DIRECTORY / f"{name}.log").absolute(),
+            inherited_descriptors=() if listener is None else (listener,),
+            directory=location.directory,
+            socket=RUN_DIRECTORY / f"{name}.sock" if hasattr(configuration, "listen") else sockets.get(name),
+        )
+        specs.append(spec)
+    return specs
 
-    In a restored directory, which has no such file yet, the edits come from the backup.
-    """
-    try:
-        if not presence.exists(path):
-            restored = read_restored_settings(path.parent.parent) or SupervisedSettings()
-            edits = restored.edits.get(path.stem, {})
-            return replace_fields(generated, {field: edits[field] for field in edits if is_restored(path.stem, field)})
-        previous = load(path, type(generated))
-    except OperatorError as error:  # keys must be usable even so
-        try_print_message(f"{error.problem}; the file was regenerated without your edits")
-        return generated
-    return preserve_edits(generated, previous)
+
+def remove_unused_files(plan: StartupPlan) -> None:
+    """Remove the configurations of the services that are turned off."""
+    unused = [service.name for service in SINGLE_INSTANCE_SERVICES if not service.is_enabled(plan)]
+    for location in plan.region_directories:
+        generated = location.directory / RUN_DIRECTORY
+        files = {name: None for name in unused if presence.exists(generated / f"{name}.toml")}
+        applied.write_generated_files(generated, files)

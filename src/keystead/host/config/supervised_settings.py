@@ -1,19 +1,16 @@
 """What an operator has chosen for ``keystead up``, as a backup carries it (``spec/installation-settings.md``)."""
 
-import shlex
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from keystead.errors import OperatorError
-from keystead.host.config.operator_edits import find_editable_fields
+from keystead.host.config.older_files import find_edits_under_up
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.shared_fields import SHARED_FIELDS
-from keystead.host.config.toml_io import load, select_non_default_fields
+from keystead.host.config.toml_io import load
 from keystead.host.data_directory import RUN_DIRECTORY
-from keystead.host.small_files import read_small_file
 from keystead.host.system import HostDisk
 from keystead.primitives import presence
 
@@ -45,14 +42,6 @@ def read_restored_settings(data: Path) -> SupervisedSettings | None:
         return None
 
 
-def read_last_options(data: Path) -> list[str]:
-    """Return the options of the last start, each as ``--name`` or ``--name=value``; nothing if they are unknown."""
-    try:
-        return shlex.split(read_small_file(data / RUN_DIRECTORY / OPTIONS_FILE).decode())
-    except OSError, ValueError:
-        return []
-
-
 def collect_supervised_settings(data: Path) -> SupervisedSettings:
     """Return the settings of a region's directory, and those of its backup for services that have not started yet."""
     settings = read_restored_settings(data) or SupervisedSettings()
@@ -63,18 +52,9 @@ def collect_supervised_settings(data: Path) -> SupervisedSettings:
         process = file.stem
         if service := SERVICES.get(process.partition("-")[0]):
             try:
-                edits = dict(_iter_edits(load(file, service.schema)))
+                edits = find_edits_under_up(load(file, service.schema))
             except OperatorError:
                 edits = {"all edits": None}
             settings.edits[process] = {field: value for field, value in edits.items() if is_restored(process, field)}
             settings.left_out[process] = [field for field in edits if not is_restored(process, field)]
     return settings
-
-
-def _iter_edits(configuration: msgspec.Struct, suffix: str = "") -> Iterator[tuple[str, object]]:
-    editable = find_editable_fields(type(configuration))
-    for field, value in select_non_default_fields(configuration).items():
-        if field in editable:
-            yield field + suffix, value
-    for index, region in enumerate(getattr(configuration, "regions", ())):
-        yield from _iter_edits(region, f" of {region.region}" if index else "")

@@ -12,13 +12,13 @@ import pytest
 from cryptography import x509
 
 from keystead.admin.provision.up import (
-    UpOptions,
     _bind_identity_service_port,
     announce_new_previews,
     build_plan,
     check_root_secrets_exist,
     run_all_services,
 )
+from keystead.admin.provision.up_options import UpOptions
 from keystead.backup.state import copy_mark
 from keystead.bootstrap.supervisor.tls_servers import ensure_server_certificate
 from keystead.cli.app import run_cli
@@ -34,21 +34,9 @@ from tests.certificates import create_localhost_certificate
 
 
 def make_options(data: Path, **changed: Any) -> UpOptions:
-    """Return options with these changes."""
-    chosen: dict[str, Any] = {
-        "data": data,
-        "host": "127.0.0.1",
-        "port": 7600,
-        "regions": (),
-        "account_id": None,
-        "tls_cert": None,
-        "tls_key": None,
-        "request_quotas": (),
-        "most_keys": 100_000,
-        "attestation_roots": (),
-        "key_stores": None,
-    }
-    return UpOptions(**chosen | changed)
+    """Return the options of a command line that gives these values."""
+    given = {f"--{name.replace('_', '-')}" for name in changed}
+    return UpOptions(**{"data": data, "given": frozenset(given)} | changed)
 
 
 def list_planned_regions(directory: DataDirectory, *asked: str) -> tuple[str, ...]:
@@ -375,7 +363,9 @@ def test_a_name_that_the_existing_kmip_certificate_lacks_is_reported_with_a_reme
         kmip = TlsServerSettings(port=0, tls_names=(name,))
         with pytest.raises(OperatorError) as refusal:  # the other region ends the start before any service runs
             run_all_services(
-                make_options(tmp_path, port=0, regions=("eu-west-1",), kmip=kmip, given={"--kmip-tls-name"})
+                make_options(
+                    tmp_path, port=0, regions=("eu-west-1",), kmip=kmip, given=frozenset({"--kmip", "--kmip-tls-name"})
+                )
             )
         return f"{refusal.value.problem}; {refusal.value.next_step}"
 
@@ -384,13 +374,6 @@ def test_a_name_that_the_existing_kmip_certificate_lacks_is_reported_with_a_reme
     assert "--kmip-tls-name has no effect, because the existing certificate lacks new.example" in refusal
     subprocess.run(shlex.split(refusal.rpartition(": ")[2]), check=True)
     assert read_subject_names(ensure_server_certificate(tmp_path / "kmip", ["new.example"])) == ("new.example",)
-
-
-def test_the_options_to_repeat_after_a_restore_leave_out_those_of_the_data(monkeypatch):
-    received = []
-    monkeypatch.setattr("keystead.admin.provision.up.run_all_services", received.append)
-    run_cli(["up", "--data", "d", "--region", "eu-west-1", "--events", "--audit-archive", "a b", "--most-keys", "5"])
-    assert received[0].command_line == "--most-keys=5 '--audit-archive=a b' --events"
 
 
 CHOSEN_ID, CHOSEN_SECRET = "AKIAIOSFODNN7EXAMPLE", "a-secret:of-my-own"
@@ -424,11 +407,10 @@ def test_an_existing_installation_does_not_take_a_chosen_access_key(tmp_path: Pa
 def test_a_name_that_the_generated_certificate_lacks_is_refused_except_in_a_restart(tmp_path: Path) -> None:
     make_initialized_directory(tmp_path, "us-east-1")
     ensure_server_certificate(tmp_path / "cryptography", ["old.example"])
-    options = make_options(tmp_path, port=0, regions=("eu-west-1",), tls_names=("new.example",), given={"--tls-name"})
+    options = make_options(tmp_path, port=0, regions=("eu-west-1",), tls_names=("new.example",))
     with pytest.raises(UsageError, match=r"the existing certificate lacks new\.example"):
         run_all_services(options)
-    (tmp_path / "run").mkdir(exist_ok=True)
-    (tmp_path / "run" / "options").write_text("--tls-name=new.example")
+    (tmp_path / "keystead.toml").write_text('tls_names = ["new.example"]')
     with pytest.raises(ForbiddenError, match="created for region"):  # which ends the start before any service runs
         run_all_services(options)
 

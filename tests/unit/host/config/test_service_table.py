@@ -54,9 +54,11 @@ def test_up_starts_the_enabled_services_in_order(tmp_path: Path, monkeypatch: py
     plan = StartupPlan(
         data="", known_as="localhost", listener=3, regions=(), account_id="", audit_archives=("/archive",)
     )
-    plan = replace(plan, events=True, identity=IdentityEndpoint(7690, 4), metrics_port=9464)
+    plan = replace(plan, events=True, identity=True, identity_service=IdentityEndpoint(7690, 4), metrics_port=9464)
     places = RegionDirectory("us-east-1", Path()), RegionDirectory("eu-west-1", Path("regions/eu-west-1"))
-    processes = supervised.prepare_services(plan, [supervised.RegionSpec(place, "ab" * 32, ()) for place in places])
+    processes = supervised.write_processes(
+        supervised.configure_services(plan, [supervised.RegionSpec(place, "ab" * 32, ()) for place in places])
+    )
     assert [(process.name, process.socket, process.inherited_descriptors) for process in processes] == [
         ("audit", Path("run/audit.monitoring.sock"), ()),
         ("events", Path("run/events.sock"), ()),

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from keystead.admin.common import clone_checks
-from keystead.admin.provision.upgrade import database_upgrade, host_upgrade, new_defaults
+from keystead.admin.provision.upgrade import database_upgrade, host_upgrade, new_defaults, settings_migration
 from keystead.admin.provision.upgrade.forecast import UpgradeFacts, UpgradeFinding, forecast_restart
 from keystead.admin.provision.upgrade.memory_modules import list_memory_modules
 from keystead.backup.full import recovery_keys
@@ -54,6 +54,9 @@ def list_findings(data: Path, facts: UpgradeFacts) -> list[UpgradeFinding]:
     findings = [*forecast_restart(facts)]
     if facts.has_old_services or facts.needs_migration:
         findings += _find_refusals(data)
+    for loss in settings_migration.forecast_losses(data):
+        what = f"the new settings file cannot take this over: {loss.what}"
+        findings.append(UpgradeFinding("setting-not-migrated", what, loss.next_step))
     if facts.needs_migration:
         findings += _find_lack_of_space(data, facts)
     return [*findings, *new_defaults.forecast_new_defaults(data, facts)]

@@ -22,7 +22,7 @@ from keystead.admin.common.health import query_health
 from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.database import database_users
 from keystead.admin.provision.database.database_setup import DATABASE_SERVER_UNIT
-from keystead.admin.provision.upgrade import database_upgrade, forecast
+from keystead.admin.provision.upgrade import database_upgrade, forecast, settings_migration
 from keystead.admin.provision.upgrade.memory_modules import list_memory_modules
 from keystead.backup.state import clones
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL, VERSION_BY_LEVEL
@@ -112,6 +112,8 @@ def upgrade_host(*, back: bool) -> Result:
     upgrades_server = not back and not clones.is_clone(production.STATE_DIRECTORY)
     if upgrades_server:
         database_upgrade.require_upgradable_server()
+    if not back:  # before the new units, which would save an edit of the services' files aside
+        settings_migration.migrate_host_settings(production.STATE_DIRECTORY.parents[2])
     wanted = _read_previous_units() if back else systemd_units.render_units()
     is_current = _do_services_run(wanted)
     installed = wanted if is_current else _restore_previous_units() if back else _install_new_units()
