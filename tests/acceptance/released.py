@@ -98,6 +98,8 @@ class ReleasedInstallation:
         """Run no storage service, and expect no objects."""
         options = [option for option in self.then["options"] if option != "--storage"]
         self.then |= {"options": options, "s3": [], "later_s3": []}
+        if (last_options := self.data / "run/options").exists():  # which the migration keeps
+            last_options.write_text(re.sub(r"--storage\S*", "", last_options.read_text()))
 
     def omit_usage(self) -> None:
         """Expect no events and no times of last use."""

@@ -155,6 +155,8 @@ def lose_repository(data: Path) -> None:
 def read_kept_settings(data: Path) -> dict[str, Any]:
     """Return the values in the settings file of ``keystead up`` that are not false; nothing if it is invalid."""
     with suppress(OSError, ValueError):
+        if not (data / SETTINGS_FILE).exists():  # the start migrates the options of an older version
+            return {word.removeprefix("--"): {} for word in (data / "run/options").read_text().split()}
         values = tomllib.loads((data / SETTINGS_FILE).read_text())
         return {name: value for name, value in values.items() if value is not False}
     return {}

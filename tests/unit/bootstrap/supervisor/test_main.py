@@ -60,7 +60,10 @@ def test_the_banner_says_how_to_trust_a_self_signed_certificate(tmp_path) -> Non
 def test_the_banner_names_the_storage_service_if_there_is_one() -> None:
     plan = msgspec.structs.replace(
         PLAN,
-        storage_service=StorageStartupSettings(port=7680, listener=4, object_store_ports=(8333,), weed=SeaweedFsBuild("weed")),
+        storage_port=7680,
+        storage_service=StorageStartupSettings(
+            port=7680, listener=4, object_store_ports=(8333,), weed=SeaweedFsBuild("weed")
+        ),
     )
     assert "  storage      http://127.0.0.1:7680\n" in format_ready_banner(
         plan, RootCredentials("AKIAEXAMPLE", "a secret"), 1.25
