@@ -39,6 +39,7 @@ BENCHMARK_NAMES: Final = (
     "kmip",
     "growth",
     "restore",
+    "restore_memory",
     "history",
     "short_commands",
     "small_files",

@@ -1,16 +1,12 @@
 """Finds out how much memory a process may use, and chooses the default budget for its caches."""
 
 import os
-import re
-import resource
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from keystead.host import cores
 from keystead.primitives.cache import DEFAULT_BUDGET_BYTES
 
-_AVAILABLE_PATTERN: Final = re.compile(r"^MemAvailable: +([0-9]+) kB", re.MULTILINE)
 _CACHE_SHARE_OF_MEMORY: Final = 0.25
 """Small, because services lock their memory, so the kernel cannot swap any of it out."""
 
@@ -34,19 +30,6 @@ def read_available_bytes(root: Path = Path("/")) -> int:
     """Return the host's memory, or the limit of a control group if that is lower."""
     host_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return int(min([host_bytes, *_read_cgroup_limits(root)]))
-
-
-def read_free_bytes(root: Path = Path("/")) -> int:
-    """Return how large this process can become beside the others, without swapping."""
-    limits = [read_available_bytes(root)]
-    with suppress(OSError):
-        if match := _AVAILABLE_PATTERN.search((root / "proc/meminfo").read_text()):
-            limits.append(int(match[1]) * 1024)
-    for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
-        soft_limit, _ = resource.getrlimit(kind)
-        if soft_limit != resource.RLIM_INFINITY:
-            limits.append(soft_limit)
-    return min(limits)
 
 
 def _read_cgroup_limits(root: Path) -> list[float]:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from keystead.bootstrap.runtime.process import apply_cache_setting
-from keystead.host.memory import choose_cache_budget, read_free_bytes
+from keystead.host.memory import choose_cache_budget
 from keystead.primitives.cache import DEFAULT_BUDGET_BYTES, PROCESS_BUDGET
 
 MIB = 2**20
@@ -54,10 +54,3 @@ def test_a_setting_that_exceeds_the_memory_is_ignored_with_a_warning(capsys: pyt
     apply_cache_setting(256 * MIB)  # bytes instead of MiB
     assert PROCESS_BUDGET.limit_bytes == before
     assert "cache_mib = 268435456 is ignored" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(("limit", "free_mib"), [("max", 300), (256 * MIB, 256)])
-def test_free_memory_is_what_other_processes_and_the_container_leave(tmp_path: Path, limit, free_mib) -> None:
-    write_groups(tmp_path, {"": limit})
-    (tmp_path / "proc/meminfo").write_text(f"MemTotal:  8000000 kB\nMemAvailable:   {300 * 1024} kB\n")
-    assert read_free_bytes(tmp_path) == free_mib * MIB

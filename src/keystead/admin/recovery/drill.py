@@ -12,6 +12,7 @@ from keystead.admin.recovery import commands, following
 from keystead.admin.recovery.member import RecoveryMember, read_medium
 from keystead.bootstrap.device import HSM_KEY_NAME_FILE, require_pkcs11
 from keystead.core.backup.catalog import Proof
+from keystead.core.backup.inventory import Material
 from keystead.core.ports import FileUnchanged
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, UsageError
 from keystead.host import service_names
@@ -22,6 +23,7 @@ from keystead.host.system import HostClock, HostDisk
 from keystead.host.terminal import print_message
 from keystead.output.printing import TerminalDialog
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.spilling_map import spill_beside
 from keystead.primitives.randomness import SystemRandomness
 from keystead.services.device.domain import DomainMembershipTracker
 from keystead.services.device.pin import PinFile
@@ -109,5 +111,6 @@ def _prove_records(state_store: store.StateStore, membership: Membership, direct
     if member is None or not installed.keys:
         return proof.ProofResult(Proof.FAILED, f"the backup's domain has no member {identity.id.hex()[:8]} with keys")
     records = chain.from_iterable(proof.read_records(directory / SQLITE_FILE, TerminalDialog()))
-    result = proof.judge_output(backup_proof.open_records(identity, installed, records, SystemRandomness()))
+    ids = spill_beside(directory / SQLITE_FILE)(Material, bytes)
+    result = proof.judge_output(backup_proof.open_records(identity, installed, records, SystemRandomness(), ids), ids)
     return replace(result, opened_with=member.name)

@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 
 from keystead.core import current_records, journal
+from keystead.core.backup.inventory import MapFactory
 from keystead.core.current_records import NO_RECORD, Fingerprint
 from keystead.core.journal import Checkpoint, JournalEntry
 
@@ -26,19 +27,20 @@ def find_journal_break(backup: Checkpoint, entries: Iterable[JournalEntry]) -> s
 
 
 def compare_records(
-    backup: Mapping[str, Fingerprint], later_changes: Iterable[bytes], database: Mapping[str, Fingerprint]
+    backup: Mapping[str, Fingerprint],
+    later_changes: Iterable[bytes],
+    database: Mapping[str, Fingerprint],
+    create_map: MapFactory,
 ) -> list[str]:
     """Name the keys that are not what the backup and the later changes make them.
 
     A restored host has no index of current records, so this is the last chance to notice that somebody has put back
     an older record, such as one from before a key was disabled.
     """
-    current: dict[str, tuple[Fingerprint, ...]] = {key_id: (record,) for key_id, record in backup.items()}
+    current = create_map(str, tuple[Fingerprint, ...])
+    current.update((key_id, (record,)) for key_id, record in backup.items())
     for content in later_changes:
         for change in current_records.list_replacements(content):
             current[change.key_id] = current_records.apply_replacement(current.get(change.key_id, ()), change)
-    return [
-        f"it lacks a change of key {key_id}" if key_id in database else f"it lacks key {key_id}"
-        for key_id, records in sorted(current.items())
-        if database.get(key_id, NO_RECORD) not in records
-    ]
+    outdated = sorted(key_id for key_id, records in current.items() if database.get(key_id, NO_RECORD) not in records)
+    return [f"it lacks {'a change of ' * (key_id in database)}key {key_id}" for key_id in outdated]

@@ -1,6 +1,7 @@
 """Compares the states that the hosts of one domain have reached (``spec/encrypted-backups.md``, section 5)."""
 
 from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 import msgspec
@@ -145,7 +146,7 @@ def _continues_key_stores(result: HostHistory, other: HostHistory) -> bool:
 
 
 def _compare_keys(result: HostHistory, other: HostHistory) -> Omissions:
-    found = result.keys.find_omissions([other.keys.database, *other.keys.entries])
+    found = result.keys.find_omissions(chain([other.keys.database], other.keys.lineage.list_entries()))
     # A key that the other one has lost itself is no reason to prefer it.
     lost = set(other.keys.database.blocked)
     return Omissions({material for material in found.material if material[0] not in lost}, found.changed_keys - lost)

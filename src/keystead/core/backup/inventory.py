@@ -1,11 +1,12 @@
 """The rule of every restore: name what is known to exist and is not in the result.
 
-It compares IDs and digests, so it needs no domain key (``spec/encrypted-backups.md``, section 5).
+It compares IDs and digests, so it needs no domain key (``spec/encrypted-backups.md``, section 5). Whatever has an item
+for every key is in a map from a ``MapFactory``, which can keep it on disk.
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -24,6 +25,8 @@ Material: TypeAlias = tuple[str, int]
 MaterialIds: TypeAlias = Mapping[Material, bytes]
 Record: TypeAlias = tuple[str, Fingerprint]
 """A key ID, and one state of that key."""
+MapFactory: TypeAlias = Callable[[Any, Any], MutableMapping[Any, Any]]
+"""Returns an empty map for a type of keys and a type of values."""
 
 
 class Token(NamedTuple):
@@ -36,7 +39,7 @@ class Token(NamedTuple):
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
-    """What one database or one journal entry says about keys."""
+    """What one database or one run of consecutive journal entries says about keys. ``list_parts`` yields all of it."""
 
     checkpoint: Checkpoint
     time: int
@@ -51,6 +54,26 @@ class Inventory(msgspec.Struct, frozen=True, kw_only=True):
     """Keys that a coordinator had found missing from this database, or rolled back."""
     later_hashes: bytes = b""
     """In the first of a run of consecutive entries: the fingerprints of the others' hashes, concatenated."""
+    segment: int = 0
+    """The number of the file that the entry came from."""
+    further_parts: Collection[Inventory] = ()
+    """The other keys of a database, or the other entries of a run, in no order."""
+
+
+def list_parts(inventories: Iterable[Inventory]) -> Iterator[Inventory]:
+    """Yield each journal entry, and each portion of a database, by itself."""
+    for inventory in inventories:
+        yield replace(inventory, further_parts=())
+        yield from inventory.further_parts
+
+
+def join_parts(parts: Iterable[Inventory], create_map: MapFactory) -> Inventory:
+    """Return the first part, with the others attached."""
+    remaining = iter(parts)
+    first = next(remaining)
+    further = create_map(int, Inventory)
+    further.update(enumerate(remaining))
+    return replace(first, further_parts=further.values())
 
 
 class Omissions(msgspec.Struct, frozen=True):
@@ -93,7 +116,7 @@ def build_token(key_id: str, version: int, domain_key: bytes, token: bytes) -> T
     return Token(key_id, version, domain_key, to_fingerprint(sha256(token)))
 
 
-def summarize_entry(entry: JournalEntry) -> Inventory:
+def summarize_entry(entry: JournalEntry, segment: int = 0) -> Inventory:
     """Return the inventory of a journal entry."""
     changes = entry.changes
     keys = [key for content in changes for key in journal.list_key_changes(content)]
@@ -102,6 +125,7 @@ def summarize_entry(entry: JournalEntry) -> Inventory:
         checkpoint=entry.checkpoint,
         time=entry.time,
         previous=entry.previous,
+        segment=segment,
         key_ids=[key.key_id for key in keys],
         records=[(found.key_id, found.new) for found in replacements if not found.keeps_state],
         tokens=[build_token(key.key_id, one.version, one.domain_key, one.token) for key in keys for one in key.tokens],
@@ -112,8 +136,8 @@ def summarize_entry(entry: JournalEntry) -> Inventory:
     )
 
 
-def summarize_entries(entries: Iterable[tuple[int, JournalEntry]]) -> Iterator[tuple[int, Inventory]]:
-    """Yield the inventories of entries, in no order, each with the number of the file that its entry came from.
+def summarize_entries(entries: Iterable[tuple[int, JournalEntry]], create_map: MapFactory) -> Iterator[Inventory]:
+    """Yield the inventory of each run of these entries, which come with the numbers of their files.
 
     Most entries only record uses. Of those, only the last use of each key is kept, which shows that the key exists.
     """
@@ -123,19 +147,20 @@ def summarize_entries(entries: Iterable[tuple[int, JournalEntry]]) -> Iterator[t
             run.append(number, entry)
             continue
         if run is not None:
-            yield from run.list_inventories()
-        run = _EntryRun(number, entry)
+            yield run.summarize()
+        run = _EntryRun(summarize_entry(entry, number), create_map)
     if run is not None:
-        yield from run.list_inventories()
+        yield run.summarize()
 
 
 class _EntryRun:
     """Consecutive journal entries of one epoch."""
 
-    def __init__(self, number: int, first: JournalEntry) -> None:
+    def __init__(self, first: Inventory, create_map: MapFactory) -> None:
+        self._first = first
         self._end = first.checkpoint
-        self._changes = [(number, summarize_entry(first))]
-        self._last_uses: dict[str, tuple[int, Inventory]] = {}
+        self._others = create_map(int | str, Inventory)
+        """Changes by their position, and last uses by their key's ID."""
         self._later_hashes = bytearray()
 
     def is_continued_by(self, entry: JournalEntry) -> bool:
@@ -146,15 +171,14 @@ class _EntryRun:
         self._later_hashes += to_fingerprint(entry.hash)
         used_keys = list_merely_used_keys(entry)
         if not used_keys:
-            self._changes.append((number, summarize_entry(entry)))
+            self._others[entry.position] = summarize_entry(entry, number)
         for key_id in used_keys:
-            use = Inventory(checkpoint=self._end, time=entry.time, previous=entry.previous, key_ids=(key_id,))
-            self._last_uses[key_id] = (number, use)
+            self._others[key_id] = Inventory(
+                checkpoint=self._end, time=entry.time, previous=entry.previous, segment=number, key_ids=(key_id,)
+            )
 
-    def list_inventories(self) -> list[tuple[int, Inventory]]:
-        (number, first), *changes = self._changes
-        first = replace(first, later_hashes=bytes(self._later_hashes))
-        return [(number, first), *changes, *self._last_uses.values()]
+    def summarize(self) -> Inventory:
+        return replace(self._first, later_hashes=bytes(self._later_hashes), further_parts=self._others.values())
 
 
 def has_successor(point: Checkpoint, entries: Iterable[Inventory]) -> bool:
@@ -182,19 +206,24 @@ class Lineage:
     """The journal entries that lead to a checkpoint, as far as they are known."""
 
     def __init__(self, end: Checkpoint, known: Iterable[Inventory]) -> None:
-        entries = sorted((entry for entry in known if entry.previous is not None), key=_get_position, reverse=True)
+        self._known = [run for run in known if run.previous is not None]
         self._end = end.position
         self._base = (end.position, end.hash)
         """The position and hash that precede the oldest entry."""
         self._runs: list[Inventory] = []
         """Oldest first. Each counts only up to the start of the next, because the journal may have forked there."""
-        for entry in entries:
-            if _is_in_run(entry, *self._base):
-                self._runs.append(entry)
-                self._base = (entry.checkpoint.position - 1, entry.previous or b"")
+        for run in sorted(self._known, key=_get_position, reverse=True):
+            if _is_in_run(run, *self._base):
+                self._runs.append(run)
+                self._base = (run.checkpoint.position - 1, run.previous or b"")
         self._runs.reverse()
-        self.entries = [entry for entry in entries if self.contains(entry.checkpoint.position, entry.checkpoint.hash)]
-        """Those that have an inventory, newest first."""
+        self.oldest = self._runs[0].checkpoint if self._runs else None
+
+    def list_entries(self) -> Iterator[Inventory]:
+        """Yield those that have an inventory, in no order."""
+        for entry in list_parts(self._known):
+            if self.contains(entry.checkpoint.position, entry.checkpoint.hash):
+                yield entry
 
     def contains(self, position: int, entry_hash: bytes) -> bool:
         """Whether the journal went through this point."""
@@ -208,35 +237,62 @@ def _get_position(inventory: Inventory) -> int:
     return inventory.checkpoint.position
 
 
+class _Trace(NamedTuple):
+    """What the known entries that led to another database have to do with the result's journal."""
+
+    branches_off: bool
+    """Whether one of them directly follows a point of it."""
+    is_connected: bool
+    """Whether that is so, or the result has passed one of them."""
+
+
 class RestoredKeys:
     """The keys in the result of a restore, with all that the result is known to have gone through."""
 
     def __init__(
-        self, database: Inventory, known: Sequence[Inventory], destroyed: Iterable[Material] | None = None
+        self,
+        database: Inventory,
+        known: Sequence[Inventory],
+        create_map: MapFactory,
+        destroyed: Iterable[Material] | None = None,
     ) -> None:
         """``destroyed`` is what the result's own metadata records as destroyed; None if that was not opened."""
         self.database = database
-        self.key_ids = set(database.key_ids)
+        self.lineage = Lineage(database.checkpoint, known)
         self._known = known
-        self._lineage = Lineage(database.checkpoint, known)
-        self.entries = self._lineage.entries
-        self._domain_keys = {(token.key_id, token.version): token.domain_key for token in database.tokens}
-        past = [database, *filter(self.follows, known)]
-        self._past_tokens = {token for inventory in past for token in inventory.tokens}
-        self._past_records = {record for inventory in past for record in inventory.records}
-        self._destroyed = {material for inventory in past for material in inventory.destroyed}.union(destroyed or ())
+        self._create_map = create_map
+        self._traces: dict[Checkpoint, _Trace] = {}
         self._is_metadata_known = destroyed is not None
-        self._is_same_material: dict[Token, bool | None] = dict.fromkeys(database.tokens, True)
+        self._is_same_material: MutableMapping[Token, bool | None] = create_map(Token, bool | None)
         """None for a token that ``identify_tokens`` could not identify."""
+        self._past_tokens: MutableMapping[Token, bool] = create_map(Token, bool)
+        """Whether the result still has each."""
+        self._domain_keys: MutableMapping[Material, bytes] = create_map(Material, bytes)
+        # The others are sets.
+        self.key_ids: MutableMapping[str, None] = create_map(str, None)
+        self._past_records: MutableMapping[Record, None] = create_map(Record, None)
+        self._destroyed: MutableMapping[Material, None] = create_map(Material, None)
+        self._destroyed.update((material, None) for material in destroyed or ())
+        for part in filter(self.follows, list_parts(known)):
+            self._add_to_past(part, is_own=False)
+        for part in list_parts([database]):
+            self._add_to_past(part, is_own=True)
+            self.key_ids.update(dict.fromkeys(part.key_ids))
+            self._domain_keys.update({(token.key_id, token.version): token.domain_key for token in part.tokens})
+
+    def _add_to_past(self, part: Inventory, *, is_own: bool) -> None:
+        self._past_tokens.update(dict.fromkeys(part.tokens, is_own))
+        self._past_records.update(dict.fromkeys(part.records))
+        self._destroyed.update(dict.fromkeys(part.destroyed))
 
     def follows(self, inventory: Inventory) -> bool:
         """Whether the result's journal has passed this point."""
         point = inventory.checkpoint
-        if self._lineage.contains(point.position, point.hash) or not point.position:
+        if self.lineage.contains(point.position, point.hash) or not point.position:
             return True
         # Entries expire, so what came before all that are left can only be placed by its position and time.
-        oldest = (self.entries or [self.database])[-1].checkpoint
-        if point.position >= oldest.position - bool(self.entries):
+        oldest = self.lineage.oldest or self.database.checkpoint
+        if point.position >= oldest.position - (self.lineage.oldest is not None):
             return False
         return point.epoch == oldest.epoch or max(point.epoch, inventory.time) <= oldest.epoch
 
@@ -257,23 +313,27 @@ class RestoredKeys:
         ``includes_branches`` also compares the new tokens of a history that the journal shows to have branched off.
         Without it, an import of other first material there counts only as a change of the key.
         """
-        doubts = [
-            (inventory.checkpoint, token)
-            for inventory in history
+        doubts: MutableMapping[Token, Checkpoint] = self._create_map(Token, Checkpoint)
+        doubts.update(
+            (token, inventory.checkpoint)
+            for inventory in list_parts(history if own else ())
             for token in self._select_doubtful_tokens(inventory, includes_branches=includes_branches)
-            if token[:2] in own and self.is_alive(token.key_id) and self._is_same_material.get(token) is None
-        ]
+            if token[:2] in own and self.is_alive(token.key_id) and not self._is_identified(token)
+        )
         if not doubts:
             return
         ids = read()
-        points = (inventory.checkpoint for inventory in history)
+        points = (inventory.checkpoint for inventory in list_parts(history))
         lineage = Lineage(max(points, key=lambda point: (point.epoch, point.position)), history)
-        for point, token in doubts:
+        for token, point in doubts.items():
             material = (token.key_id, token.version)
             if material in ids and lineage.contains(point.position, point.hash):
                 self._is_same_material[token] = ids[material] == own[material]
             else:
                 self._is_same_material[token] = True if is_own_past else None
+
+    def _is_identified(self, token: Token) -> bool:
+        return self._past_tokens.get(token, False) or self._is_same_material.get(token) is not None
 
     def _select_doubtful_tokens(self, inventory: Inventory, *, includes_branches: bool) -> Sequence[Token]:
         if inventory.tokens and not self._is_accounted_for(inventory):
@@ -282,29 +342,39 @@ class RestoredKeys:
 
     def _is_accounted_for(self, inventory: Inventory) -> bool:
         """Whether the journal shows, without a guess, all that this inventory has and the result lacks."""
-        if self._lineage.contains(inventory.checkpoint.position, inventory.checkpoint.hash):
+        if self.lineage.contains(inventory.checkpoint.position, inventory.checkpoint.hash):
             return True
         if inventory.previous is not None:
             return not self.follows(inventory)
-        return any(map(self._branches_off, Lineage(inventory.checkpoint, self._known).entries))
+        return self._trace(inventory.checkpoint).branches_off
+
+    def _trace(self, database: Checkpoint) -> _Trace:
+        if database not in self._traces:
+            lineage = Lineage(database, self._known)
+            branches_off = any(map(self._branches_off, lineage.list_entries()))
+            self._traces[database] = _Trace(
+                branches_off, branches_off or any(map(self.follows, lineage.list_entries()))
+            )
+        return self._traces[database]
 
     def _branches_off(self, entry: Inventory) -> bool:
-        return self._lineage.contains(entry.checkpoint.position - 1, entry.previous or b"")
+        return self.lineage.contains(entry.checkpoint.position - 1, entry.previous or b"")
 
     def find_omissions(self, inventories: Iterable[Inventory]) -> Omissions:
         """Return what these inventories have and the result lacks, unless its destruction is on record."""
         found = Omissions()
-        rolled_back = self.key_ids.intersection(self.database.blocked)
-        for inventory in inventories:
+        rolled_back = {key_id for key_id in self.database.blocked if key_id in self.key_ids}
+        for inventory in list_parts(inventories):
             absent = {
                 (key_id, WHOLE_KEY) for key_id in (*inventory.key_ids, *inventory.blocked) if key_id not in self.key_ids
             }
             # A key can come back after its destruction, as a new replica or by a quorum.
-            found.material.update(absent - self._destroyed if self.follows(inventory) else absent)
+            is_past = self.follows(inventory)
+            found.material.update(key for key in absent if not (is_past and key in self._destroyed))
             changed = {key_id for key_id, _ in self._list_foreign_records(inventory) if key_id in self.key_ids}
             found.changed_keys.update(changed, rolled_back.intersection(inventory.key_ids))
             for token in inventory.tokens:
-                if self.is_alive(token.key_id):
+                if not self._past_tokens.get(token) and self.is_alive(token.key_id):
                     is_new = inventory.previous is not None and token.key_id in changed
                     self._add_if_missing(token, found, is_new=is_new)
         return found
@@ -317,11 +387,9 @@ class RestoredKeys:
         if self.follows(inventory):
             return set()
         # A database does not tell a use of a key from a change, so the entries that led to it count instead.
-        if inventory.previous is None:
-            for entry in Lineage(inventory.checkpoint, self._known).entries:
-                if self.follows(entry) or self._branches_off(entry):
-                    return set()
-        return set(inventory.records) - self._past_records
+        if inventory.previous is None and self._trace(inventory.checkpoint).is_connected:
+            return set()
+        return {record for record in inventory.records if record not in self._past_records}
 
     def _add_if_missing(self, token: Token, found: Omissions, *, is_new: bool) -> None:
         material = (token.key_id, token.version)

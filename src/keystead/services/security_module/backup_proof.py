@@ -1,8 +1,8 @@
 """Opens the keys of a backup with the modules' files from the same backup. No key is stored or returned."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, MutableMapping
 from contextlib import suppress
-from typing import Final
+from typing import Final, TypeAlias
 
 import msgspec
 
@@ -22,6 +22,8 @@ from keystead.services.security_module.vault.rsa_keys import RsaKeys
 from keystead.services.security_module.vault.vault import DomainVault
 
 _TEST_MESSAGE: Final = b"this backup can be restored"
+MaterialIdSink: TypeAlias = MutableMapping[tuple[str, int], bytes]
+"""By key ID and version. A first version that was generated with its key is the same everywhere, and is omitted."""
 
 
 class ProofInput(msgspec.Struct, frozen=True):
@@ -54,8 +56,6 @@ class ProofOutput(msgspec.Struct):
     unreadable: list[str] = []
     removed: list[tuple[str, int]] = []
     """The key versions whose material was deleted or has expired."""
-    material_ids: dict[tuple[str, int], bytes] = {}
-    """By key ID and version. A first version that was generated with its key is the same everywhere, and is omitted."""
     closed: ClosedKeys = msgspec.field(default_factory=ClosedKeys)
     current_modules: list[bytes] = []
     """The IDs of the modules that have followed the domain to its newest version."""
@@ -86,7 +86,7 @@ class MemoryDisk:
 
 
 def open_keys(
-    given: ProofInput, records: Iterable[tuple[str, KeyRecord]], randomness: Randomness, now: int
+    given: ProofInput, records: Iterable[tuple[str, KeyRecord]], randomness: Randomness, now: int, ids: MaterialIdSink
 ) -> ProofOutput:
     """Start every module as a restore would, and open each record with the one that has the newest domain keys."""
     domain = DomainDirectory(MemoryDisk(given.documents), DomainId(given.domain))
@@ -103,7 +103,7 @@ def open_keys(
     if not members:
         return ProofOutput("no module in the backup has the domain keys")
     identity, installed = max(members, key=lambda member: member[1].state.version)
-    output = open_records(identity, installed, records, randomness)
+    output = open_records(identity, installed, records, randomness, ids)
     output.current_modules = [module.id for module, own in members if own.state.version >= domain.state.version]
     return output
 
@@ -113,6 +113,7 @@ def open_records(
     installed: DomainStateWithKeys,
     records: Iterable[tuple[str, KeyRecord]],
     randomness: Randomness,
+    ids: MaterialIdSink,
 ) -> ProofOutput:
     """Open each record with the domain keys of one member."""
     domain_keys = DomainKeys(randomness)
@@ -122,7 +123,7 @@ def open_records(
     output = ProofOutput()
     for key_id, record in records:
         try:
-            _open_key(vault, key_id, record, output, has_hsm=identity.device is not None)
+            _open_key(vault, key_id, record, output, ids, has_hsm=identity.device is not None)
         except DeviceUnavailable as refusal:  # which says nothing about the key
             return ProofOutput(str(refusal))
         except Refusal:
@@ -149,7 +150,9 @@ def start_module(
     return state_store, membership
 
 
-def _open_key(vault: DomainVault, key_id: str, record: KeyRecord, output: ProofOutput, *, has_hsm: bool) -> None:
+def _open_key(
+    vault: DomainVault, key_id: str, record: KeyRecord, output: ProofOutput, ids: MaterialIdSink, *, has_hsm: bool
+) -> None:
     """Open every version of a key, and add the key to ``output``; raises Refusal."""
     key = vault.open_record(KeyRecord(record.head, {}, {}))
     metadata = key.metadata
@@ -157,7 +160,7 @@ def _open_key(vault: DomainVault, key_id: str, record: KeyRecord, output: ProofO
         raise RecordError("the record belongs to another key")
     is_imported = metadata.origin == EXTERNAL_ORIGIN
     for version in metadata.versions if is_imported else metadata.versions[1:]:
-        output.material_ids[key_id, version.number] = version.material_id
+        ids[key_id, version.number] = version.material_id
     if metadata.shredded:
         output.closed.shredded.append(key_id)
         key = msgspec.structs.replace(key, tokens=record.tokens)

@@ -17,7 +17,7 @@ def build_history(name, *, after=(), generation=0, last_entry=b"a", backed=(), h
         key_stores_generation=generation,
         backing_keys=frozenset(BackingKeyMapping(f"arn:aws:kms:us-east-1:0:key/{key}", "cks", key) for key in backed),
     )
-    return HostHistory(name, RestoredKeys(database, [database]), settings, ended_predecessors=after)
+    return HostHistory(name, RestoredKeys(database, [database], lambda *_: {}), settings, ended_predecessors=after)
 
 
 def test_a_moved_host_replaces_the_original_after_a_change_of_its_unshared_key_stores():

@@ -22,8 +22,12 @@ LATER = Inventory(
 )
 
 
+def create_map(*_types):
+    return {}
+
+
 def compare(known, destroyed):
-    return RestoredKeys(RESULT, [known], destroyed).find_omissions([known])
+    return RestoredKeys(RESULT, [known], create_map, destroyed).find_omissions([known])
 
 
 def test_earlier_material_is_missing_unless_the_metadata_records_its_deletion():
@@ -54,16 +58,16 @@ def extend_journal(entries, steps):
 
 
 def summarize(entries):
-    return [found for _, found in inventory.summarize_entries(enumerate(entries))]
+    return list(inventory.summarize_entries(enumerate(entries), create_map))
 
 
 def test_only_the_last_use_of_a_key_is_kept_and_still_names_it():
     use = ("key", journal.KeysUsedEvent)
     entries = extend_journal([], [use] * 100 + [("lost", journal.KeysUsedEvent)] + [use] * 100)
     known = summarize(entries)
-    assert len(known) == 3
+    assert len(list(inventory.list_parts(known))) == 3
     result = Inventory(checkpoint=entries[-1].checkpoint, time=0, key_ids=["key"])
-    assert RestoredKeys(result, known).find_omissions(known).describe() == ["key lost"]
+    assert RestoredKeys(result, known, create_map).find_omissions(known).describe() == ["key lost"]
 
 
 EVENTS = st.sampled_from([journal.KeysUsedEvent] * 3 + [journal.KeysChangedEvent])
@@ -79,8 +83,8 @@ def test_discarding_uses_changes_no_answer_about_forks_and_gaps(shared, own, for
     result = Inventory(checkpoint=end, time=0, key_ids=["a", "b"])
     short = summarize(readable)
     complete = list(map(inventory.summarize_entry, readable))
-    keys = RestoredKeys(result, short)
-    expected = RestoredKeys(result, complete)
+    keys = RestoredKeys(result, short, create_map)
+    expected = RestoredKeys(result, complete, create_map)
     assert keys.find_omissions(short) == expected.find_omissions(complete)
 
     predecessors = {entry.hash: entry.previous for entry in readable}

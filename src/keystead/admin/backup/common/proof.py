@@ -3,9 +3,9 @@
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from itertools import chain
+from itertools import islice
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import IO, Final, TypeAlias, cast
 
 import msgspec
 
@@ -26,14 +26,16 @@ from keystead.output.result import Dialog
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines import sqlite
 from keystead.persistence.keys import key_reader
+from keystead.persistence.spilling_map import spill_beside
 from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
-from keystead.services.security_module.backup_proof import ClosedKeys, ProofInput, ProofOutput
+from keystead.services.security_module.backup_proof import ClosedKeys, MaterialIdSink, ProofInput, ProofOutput
 from keystead.services.security_module.state import module_file
 
 _BATCH_KEYS: Final = 500
 _MAX_NAMED_KEYS: Final = 5
+_ANSWER_DECODER: Final = msgspec.msgpack.Decoder(list[tuple[Material, bytes]] | ProofOutput)
 _SELECT_TOKENS: Final = "SELECT version, token FROM key_tokens WHERE key_id = ?"
 _SELECT_ATTACHMENTS: Final = "SELECT kind, content FROM key_attachments WHERE key_id = ? AND kind != ?"
 
@@ -76,18 +78,19 @@ def prove_backup(
         path.name: path.read_bytes() for path in (directory / DOMAIN_DIRECTORY).iterdir() if presence.is_file(path)
     }
     records = encode_records(directory / database, dialog)
-    return prove_keys(ProofInput(bytes.fromhex(domain), documents, modules), records)
+    ids = spill_beside(directory / database)(Material, bytes)
+    return prove_keys(ProofInput(bytes.fromhex(domain), documents, modules), records, ids)
 
 
-def prove_keys(given: ProofInput, records: Iterable[bytes]) -> ProofResult:
-    """Open the records from ``encode_records`` with the modules' files."""
+def prove_keys(given: ProofInput, records: Iterable[bytes], ids: MaterialIdSink) -> ProofResult:
+    """Open the records from ``encode_records`` with the modules' files, and collect their material IDs."""
     try:
-        return judge_output(_open_keys(given, records))
+        return judge_output(_open_keys(given, records, ids), ids)
     except RepositoryUnavailable as error:
         return ProofResult(Proof.FAILED, f"its keys cannot be read: {error}")
 
 
-def judge_output(output: ProofOutput) -> ProofResult:
+def judge_output(output: ProofOutput, ids: MaterialIds) -> ProofResult:
     """Return whether the opened keys prove a backup."""
     if output.problem:
         return ProofResult(Proof.FAILED, output.problem)
@@ -101,7 +104,7 @@ def judge_output(output: ProofOutput) -> ProofResult:
     return msgspec.structs.replace(
         result,
         keys_pending_import=output.pending_import,
-        material_ids=output.material_ids,
+        material_ids=ids,
         current_modules=output.current_modules,
     )
 
@@ -170,17 +173,36 @@ def read_module_files(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in paths}
 
 
-def _open_keys(given: ProofInput, records: Iterable[bytes]) -> ProofOutput:
+def _open_keys(given: ProofInput, records: Iterable[bytes], ids: MaterialIdSink) -> ProofOutput:
     """Have a confined process open the keys, so that no domain key is ever in this one."""
     command = [*children.KEYSTEAD_COMMAND, backup_proof.COMMAND]
+    output = None
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:  # noqa: S603 - our own
-        with suppress(BrokenPipeError):  # it stops reading if a module cannot start
-            for frame in chain([backup_proof.encode_frame(given)], records):
-                process.stdin.write(frame)  # type: ignore[union-attr]
-        output, _ = process.communicate()
-    if process.returncode:
+        for frame in _exchange_frames(given, records, *cast("list[IO[bytes]]", [process.stdin, process.stdout])):
+            with suppress(msgspec.DecodeError):  # it was killed, as its status shows
+                answer = _ANSWER_DECODER.decode(frame)
+                if isinstance(answer, ProofOutput):
+                    output = answer
+                else:
+                    ids.update(answer)
+    if process.returncode or output is None:
         return ProofOutput(f"the process that opens its keys ended with status {process.returncode}")
-    return msgspec.msgpack.decode(output, type=ProofOutput)
+    return output
+
+
+def _exchange_frames(
+    given: ProofInput, records: Iterable[bytes], sink: IO[bytes], source: IO[bytes]
+) -> Iterator[bytes]:
+    """Yield the answers of the process. Each batch is prepared while it works on the one before."""
+    answers = backup_proof.read_frames(source)
+    with suppress(BrokenPipeError), sink:  # it stops reading if a module cannot start
+        sink.write(backup_proof.encode_frame(given))
+        for number, batch in enumerate(records):
+            if number:
+                yield from islice(answers, 1)
+            sink.write(batch)
+            sink.flush()
+    yield from answers
 
 
 def encode_records(database: Path, dialog: Dialog | None = None) -> Iterator[bytes]:

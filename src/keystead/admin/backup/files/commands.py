@@ -9,7 +9,6 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import advice, stored_objects, target_parts, ways
-from keystead.admin.backup.common.memory_check import RESTORE, RESTORE_AGAINST, MemoryCheck
 from keystead.admin.backup.common.proof import describe_failed_test, prove_backup
 from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
@@ -53,6 +52,7 @@ from keystead.host.exit_status import ExitStatus
 from keystead.host.restore_marker import find_work_directory
 from keystead.output.formatting import format_command, format_time
 from keystead.output.result import Dialog, Remark, Result
+from keystead.persistence.spilling_map import spill_into
 from keystead.primitives import presence
 
 _PLAINTEXT_ROOT_SLOTS_WARNING = (
@@ -83,9 +83,6 @@ def replay_changes_and_find_losses(
     copy: Path, summary: BackupSummary, against: Path | None, source: ReplayOptions | None, dialog: Dialog | None
 ) -> BackupSummary:
     """Apply later changes to an unpacked backup, and determine what a restore would lose; raises OperatorError."""
-    if dialog is not None:
-        memory = MemoryCheck(RESTORE if against is None else RESTORE_AGAINST, dialog)
-        memory.add_database(summary.manifest.domain, copy / SQLITE_FILE)
     known = []
     gaps: list[str] = []
     later: dict[str, HostSettings] = {}
@@ -117,7 +114,7 @@ def replay_changes_and_find_losses(
     summary = replace(summary, still_revoked=tuple(remove_revoked_access(copy, stores)))
     database, *reported = contents.read_database(copy / SQLITE_FILE, summary.manifest.taken)
     known += reported
-    keys = RestoredKeys(database, known + replaced[1:])
+    keys = RestoredKeys(database, known + replaced[1:], spill_into(copy))
     omissions = keys.find_omissions([database, *known, *replaced])
     lost += [*omissions.describe(), *omissions.describe_uncertain()]
     if source is not None and source.until is None:
@@ -170,7 +167,7 @@ def _read_stream(
     store = SegmentStore(directory, read_starting_point(copy).stream_key)
     with convert_target_errors(source):
         entries = contents.read_segments(store, dialog, on_read=users.add_segment)
-        return [entry for _, entry in summarize_entries(entries)]
+        return list(summarize_entries(entries, spill_into(copy)))
 
 
 def _read_last_settings(copy: Path, source: ReplayOptions, directory: DirectorySnapshot) -> HostSettings:

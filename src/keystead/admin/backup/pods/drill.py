@@ -1,13 +1,15 @@
 """``keystead --namespace NAME backup drill``: restores on the operator's computer, and compares with the cluster."""
 
 import time
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import MutableMapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
+from itertools import count
 from pathlib import Path
-from typing import cast
 
-from keystead.admin.backup.common.memory_check import DRILL_IN_POD, DRILL_WITH_CLUSTER, MemoryCheck
+from msgspec.structs import replace
+
 from keystead.admin.backup.common.proof import KeyOpener
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
@@ -25,18 +27,18 @@ from keystead.backup.state.continuous_files import read_policy
 from keystead.backup.state.plan import read_bucket_certificates
 from keystead.backup.state.state_files import S3Settings
 from keystead.core.backup.drills import Drill
+from keystead.core.backup.inventory import Inventory
 from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.config import pods
 from keystead.output.result import Dialog, Result
+from keystead.persistence.spilling_map import spill_into
 
 
 class DrillRequest(Message, frozen=True):
     """Asks what a target must have; empty for the installation's own."""
 
     target: str
-    takes_warnings: bool = False
-    """Always sent as true, because a pod of version 0.11 relays no warnings otherwise."""
 
 
 class _Expectation(Message, frozen=True):
@@ -45,6 +47,13 @@ class _Expectation(Message, frozen=True):
     target: str
     s3: S3Settings | None
     certificates: str | None
+
+
+class _Part(Message, frozen=True):
+    """One of the further parts of the inventory at this index. They come ahead of the expectation."""
+
+    index: int
+    inventory: Inventory
 
 
 class _Warning(Message, frozen=True):
@@ -101,10 +110,7 @@ def run_drill(
         ResultBuilder(dialog) as builder,
         nullcontext(source) if source else open_own_target() as opened,
     ):
-        memory = MemoryCheck(DRILL_WITH_CLUSTER, dialog)
-        options = RestoreOptions(
-            source=opened, recovery_key=recovery_key, backups=backups, open_keys=open_keys, memory=memory
-        )
+        options = RestoreOptions(source=opened, recovery_key=recovery_key, backups=backups, open_keys=open_keys)
         drilled = drill.drill_target(options, identity, known, expected.domain, builder, record_failure)
         if drilled and (expected.knowledge.uploaded or not expected.target):
             record = DrillRecord(fingerprint, drilled[expected.domain].drill)
@@ -118,10 +124,18 @@ def run_drill(
 
 
 def _ask_for_expectation(pipe: Pipe, target: str, dialog: Dialog) -> _Expectation:
-    pipe.send(DrillRequest(target, takes_warnings=True))
-    while isinstance(message := pipe.receive_any(_Warning | _Expectation), _Warning):
-        dialog.report_progress(message.text, *message.details)
-    return cast("_Expectation", message)
+    pipe.send(DrillRequest(target))
+    parts = defaultdict[int, MutableMapping[int, Inventory]](partial(spill_into(None), int, Inventory))
+    numbers = count()
+    while not isinstance(message := pipe.receive_any(_Warning | _Part | _Expectation), _Expectation):
+        if isinstance(message, _Part):
+            parts[message.index][next(numbers)] = message.inventory
+        else:
+            dialog.report_progress(message.text, *message.details)
+    inventories = list(message.knowledge.inventories)
+    for index, further in parts.items():
+        inventories[index] = replace(inventories[index], further_parts=further.values())
+    return replace(message, knowledge=replace(message.knowledge, inventories=inventories))
 
 
 def send_expectation(pipe: Pipe, data: Path, command_data: Path, request: DrillRequest) -> None:
@@ -134,9 +148,11 @@ def send_expectation(pipe: Pipe, data: Path, command_data: Path, request: DrillR
     own = drill.require_own_target(data)
     is_own = target.rstrip("/") in {"", own.target.rstrip("/")}
     source = own if is_own else ReplayOptions(target, None)
-    dialog = _RelayingDialog(pipe)
-    check_memory = partial(MemoryCheck(DRILL_IN_POD, dialog).add_database, domain)
-    knowledge = drill.read_host(data, source, dialog, check_memory, is_expected=is_own)
+    knowledge = drill.read_host(data, source, _RelayingDialog(pipe), is_expected=is_own)
+    for index, inventory in enumerate(knowledge.inventories):
+        for part in inventory.further_parts:
+            pipe.send(_Part(index, part))
+    knowledge = replace(knowledge, inventories=[replace(one, further_parts=()) for one in knowledge.inventories])
     drill.request_upload(data)
     drill.wait_for_upload(command_data, time.monotonic())
     pipe.send(_Expectation(domain, knowledge, own.target, own.s3, read_bucket_certificates(own.s3)))

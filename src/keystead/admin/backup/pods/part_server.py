@@ -79,7 +79,7 @@ class PartServer(UnixStreamServer):
         if not includes_root_secrets(WriterKeys(root_secrets=pin.root_secrets), self._data):
             raise NotReady("it keeps its root secret out of backups")
         given = ProofInput(bytes.fromhex(domain), request.documents, {self._service: files})
-        return Part(proof.prove_keys(given, _receive_records(channel)), ciphertext)
+        return Part(proof.prove_keys(given, _receive_records(channel), {}), ciphertext)
 
 
 def _receive_records(channel: Channel) -> Iterator[bytes]:

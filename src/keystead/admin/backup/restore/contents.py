@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from itertools import batched, chain, starmap, zip_longest
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -16,7 +17,16 @@ from keystead.backup.state.host_files import OWNERS_OF_ENCRYPTED_FILES
 from keystead.backup.target.targets import SegmentStore, StoredSegment
 from keystead.core import journal
 from keystead.core.backup.histories import UNREAD_SETTINGS, HostSettings
-from keystead.core.backup.inventory import Inventory, MaterialIds, build_token, summarize_entries, summarize_entry
+from keystead.core.backup.inventory import (
+    Inventory,
+    MapFactory,
+    MaterialIds,
+    build_token,
+    join_parts,
+    list_parts,
+    summarize_entries,
+    summarize_entry,
+)
 from keystead.core.backup.segments import EMPTY_JOURNAL_CHECKPOINT, Segment
 from keystead.core.current_records import to_fingerprint
 from keystead.core.domain.domain_token import decode_body
@@ -31,6 +41,7 @@ from keystead.output.result import Dialog
 from keystead.persistence.domain.backups import SELECT_VERSION_DATES
 from keystead.persistence.domain.domain_directory import DomainTokenFiles, parse_file_version
 from keystead.persistence.engines import sqlite
+from keystead.persistence.spilling_map import spill_beside
 from keystead.persistence.stores import sealed_file, shared_store
 from keystead.primitives.digest import sha256
 from keystead.primitives.randomness import SystemRandomness
@@ -40,20 +51,23 @@ COMPARISON_ADVICE: Final = "check the directory after --against and its permissi
 _SELECT_ENTRIES: Final = """
 SELECT epoch, position, created, CAST(previous AS BLOB), content, CAST(hash AS BLOB) FROM journal ORDER BY position
 """
+_KEYS_PER_PART: Final = 500
 _SELECT_RECORDS: Final = "SELECT CAST(key_id AS TEXT), CAST(head_hash AS BLOB) FROM keys"
-_SELECT_TOKENS: Final = "SELECT key_id, CAST(version AS INTEGER), domain_key, CAST(token AS BLOB) FROM key_tokens"
+_SELECT_TOKENS: Final = """
+SELECT CAST(key_id AS TEXT), CAST(version AS INTEGER), CAST(domain_key AS BLOB), CAST(token AS BLOB) FROM key_tokens
+"""
 """The casts let the other keys of a database with damaged rows be restored."""
 
 
 def read_database(file: Path, time: int, *, with_pending: bool = False) -> list[Inventory]:
     """Return the inventory of a database's rows, and then those of its journal and of the losses that it knows.
 
-    Raises OperatorError.
+    Raises OperatorError, and OSError if the disk of the file is full.
     """
     try:
         with sqlite.open_read_only(file) as connection:
             sqlite.require_unmodified_schema(connection)
-            return list(_read_tables(connection, time, with_pending=with_pending))
+            return list(_read_tables(connection, time, spill_beside(file), with_pending=with_pending))
     except RepositoryUnavailable as error:
         raise OperatorError(f"cannot read the keys: {error}", "use an intact copy of the database") from None
 
@@ -65,18 +79,18 @@ def read_version_dates(file: Path) -> dict[int, int]:
     return {}
 
 
-def _read_tables(connection: sqlite.Connection, time: int, *, with_pending: bool) -> Iterator[Inventory]:
+def _read_tables(
+    connection: sqlite.Connection, time: int, create_map: MapFactory, *, with_pending: bool
+) -> Iterator[Inventory]:
     tables = {name for (name,) in connection.execute("SELECT name FROM sqlite_master")}
     rows = connection.execute(_SELECT_ENTRIES) if "journal" in tables else ()
-    entries = [entry for _, entry in summarize_entries((0, journal.JournalEntry(*row)) for row in rows)]
-    checkpoints = (entry.checkpoint for entry in entries)
+    entries = list(summarize_entries(((0, journal.JournalEntry(*row)) for row in rows), create_map))
+    checkpoints = (entry.checkpoint for entry in list_parts(entries[-1:]))
     checkpoint = max(checkpoints, key=lambda point: point.position, default=EMPTY_JOURNAL_CHECKPOINT)
-    records = [(key_id, to_fingerprint(digest)) for key_id, digest in connection.execute(_SELECT_RECORDS)]
-    tokens = [build_token(*row) for row in connection.execute(_SELECT_TOKENS)]
-    key_ids = [key_id for key_id, _ in records]
     rows = connection.execute("SELECT key_id FROM rolled_back_keys") if "rolled_back_keys" in tables else ()
     blocked = [key_id for (key_id,) in rows]
-    yield Inventory(checkpoint=checkpoint, time=time, key_ids=key_ids, records=records, tokens=tokens, blocked=blocked)
+    empty = Inventory(checkpoint=checkpoint, time=time)
+    yield replace(join_parts(chain([empty], _read_keys(connection, empty)), create_map), blocked=blocked)
     yield from entries
     if "journal" in tables:
         changes = connection.execute("SELECT content FROM lost_changes WHERE recovered = 0").fetchall()
@@ -86,16 +100,20 @@ def _read_tables(connection: sqlite.Connection, time: int, *, with_pending: bool
             yield summarize_entry(journal.build_entry(checkpoint, [content for (content,) in changes], time))
 
 
-def read_installation_keys(data: Path, before_reading: Callable[[Path], object] = lambda _: None) -> list[Inventory]:
-    """Return all that an installation has acknowledged about keys, even while it runs; raises OperatorError.
+def _read_keys(connection: sqlite.Connection, empty: Inventory) -> Iterator[Inventory]:
+    all_records = ((key_id, to_fingerprint(digest)) for key_id, digest in connection.execute(_SELECT_RECORDS))
+    all_tokens = starmap(build_token, connection.execute(_SELECT_TOKENS))
+    portions = (batched(rows, _KEYS_PER_PART, strict=False) for rows in (all_records, all_tokens))
+    for records, tokens in zip_longest(*portions, fillvalue=()):
+        yield replace(empty, key_ids=[key_id for key_id, _ in records], records=records, tokens=tokens)
 
-    ``before_reading`` is called with a copy of its database.
-    """
+
+def read_installation_keys(data: Path) -> list[Inventory]:
+    """Return all that an installation has acknowledged about keys, even while it runs; raises OperatorError."""
     try:
         with TemporaryDirectory() as directory:
             copy = Path(directory, SQLITE_FILE)
             copy_repository(data, copy)
-            before_reading(copy)
             return read_database(copy, HostClock().now(), with_pending=True)
     except OperatorError as error:
         raise OperatorError(f"cannot read the keys in {data}: {error.problem}", COMPARISON_ADVICE) from None

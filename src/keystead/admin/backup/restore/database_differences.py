@@ -19,6 +19,7 @@ from keystead.host.data_directory import SQLITE_FILE
 from keystead.identifiers import DomainId
 from keystead.persistence.domain import domain_directory, domain_tokens
 from keystead.persistence.engines import sqlite
+from keystead.persistence.spilling_map import spill_beside
 from keystead.persistence.stores.shared_store import IDENTITY_STORE_NAME
 from keystead.primitives.digest import sha256
 
@@ -27,7 +28,8 @@ SELECT epoch, position, created, previous, content, hash FROM journal WHERE posi
 """
 _SELECT_DOMAIN_TOKENS: Final = "SELECT hash, version, token, stage FROM domain_tokens WHERE stage IS NOT NULL"
 _SELECT_STORE: Final = "SELECT 1 FROM registers WHERE name = ?"
-_SELECT_VERSIONS: Final = "SELECT key_id, version FROM key_tokens"
+_SELECT_VERSIONS: Final = "SELECT key_id, version FROM key_tokens ORDER BY key_id, version"
+_SELECT_VERSION: Final = "SELECT 1 FROM key_tokens WHERE key_id = ? AND version = ?"
 
 
 class Comparison(msgspec.Struct, frozen=True):
@@ -51,17 +53,21 @@ def compare_with_backup(copy: Path, region: Path) -> Comparison:
     sqlite.upgrade(region / SQLITE_FILE)
     checkpoint = read_journal_checkpoint(region)
     with sqlite.open_read_only(region / SQLITE_FILE) as backup, sqlite.open_read_only(copy) as database:
-        old, new = _read_records(backup), _read_records(database)
+        create_map = spill_beside(copy)
+        old, new = create_map(str, Fingerprint), create_map(str, Fingerprint)
+        old.update(_read_records(backup))
+        new.update(_read_records(database))
         has_users = bool(database.execute(_SELECT_STORE, (IDENTITY_STORE_NAME,)).fetchall())
         differences = []
         if reason := continuation.find_journal_break(checkpoint, _read_entries(database, checkpoint.position)):
             differences.append(reason)
-        differences += continuation.compare_records(old, _read_changes(database, checkpoint.position + 1), new)
+        changes = _read_changes(database, checkpoint.position + 1)
+        differences += continuation.compare_records(old, changes, new, create_map)
         differences += _follow_domain_and_stores(database, BackupFileUpdater(region, DomainId(bytes.fromhex(domain))))
         # A version is deleted only together with a change of the key's record.
-        missing = set(backup.execute(_SELECT_VERSIONS)).difference(database.execute(_SELECT_VERSIONS))
-        for key_id, version in sorted(missing):
-            if new.get(key_id) == old.get(key_id):
+        for key_id, version in backup.execute(_SELECT_VERSIONS):
+            is_missing = not database.execute(_SELECT_VERSION, (key_id, version)).fetchall()
+            if is_missing and new.get(key_id) == old.get(key_id):
                 differences.append(f"it lacks version {version} of key {key_id}")
     proof = prove_backup(region, domain, copy)
     if proof.unreadable:
@@ -71,12 +77,12 @@ def compare_with_backup(copy: Path, region: Path) -> Comparison:
     elif proof.problem:
         differences.append(f"its keys do not open: {proof.problem}")
     opened = None if proof.proof is Proof.CHECKED else proof.opened_keys
-    return Comparison(differences, sorted(new.keys() - old.keys()), opened, has_users)
+    return Comparison(differences, sorted(key_id for key_id in new if key_id not in old), opened, has_users)
 
 
-def _read_records(database: sqlite.Connection) -> dict[str, Fingerprint]:
+def _read_records(database: sqlite.Connection) -> Iterator[tuple[str, Fingerprint]]:
     rows = database.execute("SELECT key_id, CAST(head AS BLOB) FROM keys")
-    return {key_id: to_fingerprint(sha256(head)) for key_id, head in rows}
+    return ((key_id, to_fingerprint(sha256(head))) for key_id, head in rows)
 
 
 def _read_entries(database: sqlite.Connection, first: int) -> Iterator[JournalEntry]:

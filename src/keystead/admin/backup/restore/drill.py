@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from keystead.admin.backup.common.memory_check import DRILL, DRILL_FROM_TARGET, MemoryCheck
 from keystead.admin.backup.common.proof import KeyOpener
 from keystead.admin.backup.common.regions import find_separate_targets
 from keystead.admin.backup.common.replay_options import ReplayOptions
@@ -75,11 +74,7 @@ def run_drill(
     identity = recovery_keys.read_recovery_key(recovery_key)
     directories, doubts = _find_installation(data)
     is_own_target = _is_own_target(data, source)
-    memory = MemoryCheck(DRILL if directories else DRILL_FROM_TARGET, dialog)
-    known = {
-        domain: read_host(path, source, dialog, partial(memory.add_database, domain), is_expected=is_own_target)
-        for domain, path in directories.items()
-    }
+    known = {domain: read_host(path, source, dialog, is_expected=is_own_target) for domain, path in directories.items()}
     shipping = [directory for directory in directories.values() if _is_own_target(directory, source)]
     for directory in shipping:
         request_upload(directory)
@@ -94,7 +89,6 @@ def run_drill(
         elsewhere=elsewhere,
         installed=directories,
         open_keys=open_keys,
-        memory=memory,
     )
     preferred = next(iter(directories), None) if is_own_target else None
     fingerprint = recovery_keys.compute_fingerprint(identity.recipient)
@@ -279,9 +273,7 @@ def _is_own_target(data: Path, source: ReplayOptions) -> bool:
     return settings is not None and settings.has_target(source.target)
 
 
-def read_host(
-    data: Path, source: ReplayOptions, dialog: Dialog, before_reading: Callable[[Path], object], *, is_expected: bool
-) -> HostKnowledge:
+def read_host(data: Path, source: ReplayOptions, dialog: Dialog, *, is_expected: bool) -> HostKnowledge:
     """Return the contents that an installation expects in a target."""
     uploaded = {}
     if _is_own_target(data, source):
@@ -289,7 +281,7 @@ def read_host(
         if progress is not None:
             uploaded[progress.stream_id] = progress.segment.number
     try:
-        keys = contents.read_installation_keys(data, before_reading)
+        keys = contents.read_installation_keys(data)
         return HostKnowledge(keys, contents.read_settings(data), uploaded, is_expected)
     except (OSError, OperatorError) as error:
         reason = error.problem if isinstance(error, OperatorError) else error

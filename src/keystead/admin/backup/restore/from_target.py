@@ -8,7 +8,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from keystead.admin.backup.common import stored_objects, survey, target_parts
-from keystead.admin.backup.common.memory_check import RESTORE, RESTORE_AGAINST, MemoryCheck
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.restore import adoption, contents, destination, summaries
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
@@ -22,6 +21,7 @@ from keystead.backup.full.scratch import Scratch, create_scratch
 from keystead.backup.settings.value import InstallationSettings, read_settings_file, write_settings_file
 from keystead.backup.state.known_keys import record_restoring_key
 from keystead.backup.state.plan import BackupPlan, read_bucket_certificates
+from keystead.core.backup.inventory import list_parts
 from keystead.core.backup.ways_back import WayKind, has_way
 from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.advice import is_cluster_selected
@@ -45,9 +45,8 @@ def restore_from_target(
     """Restore the newest state in a target to a new data directory; raises OperatorError if it finds none."""
     identity = recovery_keys.read_recovery_key(options.recovery_key)
     replaced = {} if against is None else list_domains(against.resolve())
-    memory = MemoryCheck(RESTORE_AGAINST if replaced else RESTORE, dialog)
-    options = replace(options, memory=memory, installed=replaced)
-    known = {domain: _read_replaced_region(path, domain, memory) for domain, path in replaced.items()}
+    options = replace(options, installed=replaced)
+    known = {domain: _read_replaced_region(path) for domain, path in replaced.items()}
     region = None if find_main_data_directory(data) == data else data.name
     with ResultBuilder(dialog) as builder, ExitStack() as stack:
         restored = None if dry_run else stack.enter_context(destination.create_data_directory(data.absolute()))
@@ -83,9 +82,8 @@ def restore_from_target(
     return builder.result
 
 
-def _read_replaced_region(data: Path, domain: str, memory: MemoryCheck) -> HostKnowledge:
-    keys = contents.read_installation_keys(data, partial(memory.add_database, domain))
-    return HostKnowledge(keys, contents.read_installation_settings(data))
+def _read_replaced_region(data: Path) -> HostKnowledge:
+    return HostKnowledge(contents.read_installation_keys(data), contents.read_installation_settings(data))
 
 
 def _suggest_next_steps(
@@ -139,7 +137,7 @@ def restore_regions(
         reports: list[RestoreReport] = []
         results = {}
         for region, domain in choose_regions(found, options, preferred, dialog).items():
-            unpacker = Unpacker(source, identity, open_scratch, stack, dialog, options.memory)
+            unpacker = Unpacker(source, identity, open_scratch, stack, dialog)
             restore = RegionRestore(found, domain, options, unpacker, surroundings)
             if not reports or restore.has_backup:
                 result = restore.choose()
@@ -190,7 +188,8 @@ def _name_missing_regions(
     report.left_out.extend(f"the earlier domain {domain[:16]} of {names[domain]}" for domain in sorted(earlier))
     lacking = []
     for domain in sorted(names.keys() - restored - earlier - options.elsewhere.keys()):
-        keys = [key_id for rows in known.get(domain, HostKnowledge()).inventories[:1] for key_id in rows.key_ids]
+        database = list_parts(known.get(domain, HostKnowledge()).inventories[:1])
+        keys = [key_id for part in database for key_id in part.key_ids]
         lacking += [names[domain], *(f"key {key_id}" for key_id in keys)]
     # If a region was missing when the backup was taken, only its marker tells of it.
     described = {region for regions in lists for region in regions} | {entry.region for entry in report.regions}

@@ -40,6 +40,7 @@ from keystead.host.questions import require_yes
 from keystead.host.system import HostDisk
 from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.spilling_map import spill_into
 from keystead.primitives import age
 
 _MAX_NAMED_KEYS: Final = 3
@@ -230,7 +231,7 @@ class CopyComparison:
 
     def _read_encrypted(self, place: str, copies: dict[str, LastingCopy], identity: age.Identity) -> None:
         source = _open_place(place, self._options.source)
-        unpacker = Unpacker(source, identity, create_scratch, ExitStack(), self._dialog, self._options.memory)
+        unpacker = Unpacker(source, identity, create_scratch, ExitStack(), self._dialog)
         for stream in survey.survey_target(source, identity).streams:
             backups = [backup for backup in stream.backups if backup.path in copies]
             if backups and stream.newest.domain != self._domain:
@@ -294,9 +295,9 @@ class CopyComparison:
                 source = _open_place(place, self._options.source)
                 store = SegmentStore(source.open_directory(stream_id), start.stream_key)
                 if store.list_numbers(0):
-                    entries = summarize_entries(contents.read_segments(store, self._dialog, unread.append))
+                    entries = contents.read_segments(store, self._dialog, unread.append)
                     read = partial(self._replay_changes, copy, source, stream_id)
-                    yield _Content([entry for _, entry in entries], read)
+                    yield _Content(list(summarize_entries(entries, spill_into(None))), read)
             if unread:
                 raise FormatError(f"its later changes in {stream_id}/{format_segment_name(unread[0])} are damaged")
 
@@ -323,7 +324,7 @@ class CopyComparison:
         proof, known, _ = self._current.outcome
         own = [inventory for content in opened.contents for inventory in content.history]
         known = [*known, *authentic, *([] if copy.is_encrypted else own)]
-        keys = RestoredKeys(self._current.inventories[0], known, proof.destroyed)
+        keys = RestoredKeys(self._current.inventories[0], known, spill_into(None), proof.destroyed)
         for content in opened.contents:
             keys.identify_tokens(content.history, proof.material_ids, content.read_material_ids, includes_branches=True)
         return list(_select_lost_keys(keys, own, proof))

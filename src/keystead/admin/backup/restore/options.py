@@ -7,7 +7,6 @@ import msgspec
 
 from keystead.admin.backup.common import target_parts
 from keystead.admin.backup.common.bucket_advice import suggest_removing_delete_markers
-from keystead.admin.backup.common.memory_check import MemoryCheck
 from keystead.admin.backup.common.proof import KeyOpener
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import FoundBackup, Stream, Survey
@@ -40,8 +39,6 @@ class RestoreOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The directories on this machine that the result is compared with, by domain."""
     open_keys: KeyOpener | None = None
     """The recovery member or HSM that a drill tries."""
-    memory: MemoryCheck | None = None
-    """The command's estimate, if it has read keys before it reads the target."""
 
     def is_named(self, backup: FoundBackup) -> bool:
         """Whether ``--backup`` matches a file."""

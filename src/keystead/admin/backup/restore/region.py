@@ -21,7 +21,7 @@ from keystead.backup.full.recovery_keys import compute_fingerprint
 from keystead.core.backup import histories, job_names
 from keystead.core.backup.catalog import Proof
 from keystead.core.backup.histories import HostHistory, HostSettings
-from keystead.core.backup.inventory import Inventory, Omissions, RestoredKeys
+from keystead.core.backup.inventory import Inventory, Omissions, RestoredKeys, list_parts
 from keystead.core.backup.last_backups import ROOT_SECRETS, BackupSecrets
 from keystead.core.backup.ways_back import WayBack, has_dependable_way
 from keystead.errors import UsageError
@@ -29,6 +29,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, SQLITE_FILE
 from keystead.host.system import HostDisk
 from keystead.output.formatting import format_time
 from keystead.persistence.domain.domain_directory import DomainDirectory
+from keystead.persistence.spilling_map import spill_beside
 
 _MAX_DIFFERENCES_SHOWN: Final = 10
 """For each history to choose from. The restore that follows names all of them."""
@@ -138,7 +139,7 @@ class RegionRestore:
         predecessors = stream.newest.predecessors
         return HostHistory(
             stream.id,
-            RestoredKeys(candidate.inventories[0], self._known),
+            RestoredKeys(candidate.inventories[0], self._known, spill_beside(candidate.scratch.database)),
             contents.read_settings(candidate.scratch.directory),
             ended_predecessors={one.id for one in self._streams if one.last_number <= predecessors.get(one.id, -1)},
             has_outlived_restore=min(recorded) < stream.last_number and not is_restored_host,
@@ -171,7 +172,8 @@ class RegionRestore:
             proof = self._open_with_member(result, result.scratch.directory) or proof
         included = peers.read_included_segments(result)
         # The host's rows can be ahead of its journal, so they never count as the result's past.
-        keys = RestoredKeys(result.inventories[0], [*self._known, *host.inventories[1:]], proof.destroyed)
+        known = [*self._known, *host.inventories[1:]]
+        keys = RestoredKeys(result.inventories[0], known, spill_beside(result.scratch.database), proof.destroyed)
         for (stream, backup), evidence in groupby(self._evidence, lambda found: (found.stream, found.backup)):
             read = partial(self._unpacker.read_material_ids, stream, backup, partial(self._open_with_member, result))
             history = [found.inventory for found in evidence]
@@ -229,7 +231,7 @@ class RegionRestore:
         )
         is_secret_at_fault = proof is not self._prove(result) and not proof.unreadable
         faults = [gap for gap in gaps if not (is_secret_at_fault and gap in describe_failed_test(proof))]
-        return report, Outcome(proof, [*self._known, *host.inventories[1:]], [*report.damaged, *faults])
+        return report, Outcome(proof, known, [*report.damaged, *faults])
 
     def _list_stale_keys(self, result: Candidate, keys: RestoredKeys, host: HostKnowledge) -> list[str]:
         # Whichever automatic backup is named, the segments lead to the end of its stream.
@@ -253,25 +255,24 @@ class RegionRestore:
     ) -> _Comparison:
         """Return the names of all that the result lacks."""
         is_earlier = self._is_earlier_state(result)
-        expected = [] if is_earlier else list(self._select_expected(result))
+        of_host = []
         own = contents.read_settings(result.scratch.directory)
         settings = histories.list_missing_settings(own, host.settings)
         revocations = set(histories.list_lost_revocations(own, host.settings))
         unread = histories.describe_unread_settings(own, host.settings, "the installation")
         missing = []
         if host.is_expected and not is_earlier:
-            expected += [
-                one for one in host.inventories if one.checkpoint.epoch == host.inventories[0].checkpoint.epoch
-            ]
+            of_host = [one for one in host.inventories if one.checkpoint.epoch == host.inventories[0].checkpoint.epoch]
             missing += settings
-        missing += keys.find_omissions(expected).describe()
+        everything = keys.find_omissions([*self._known, *host.inventories])
+        if not is_earlier and everything.describe():
+            missing += keys.find_omissions(chain(self._select_expected(result), of_host)).describe()
         for later in later_settings:
             changes = histories.list_missing_settings(own, later)
             settings += changes
             missing += [] if is_earlier else [name for name in changes if name not in missing]
             revocations.update(histories.list_lost_revocations(own, later))
             unread += histories.describe_unread_settings(own, later, "the target")
-        everything = keys.find_omissions([*self._known, *host.inventories])
         left_out = sorted({*everything.describe(), *settings, *unread} - set(missing))
         return _Comparison(missing, left_out + everything.describe_uncertain(), sorted(revocations))
 
@@ -297,8 +298,9 @@ class RegionRestore:
         epoch = result.inventories[0].checkpoint.epoch
         recorded = self._merge_predecessors(result)
         for found in self._evidence:
-            if found.stream.id in self._selected and not _was_rejected(found, epoch, recorded):
-                yield found.inventory
+            if found.stream.id in self._selected:
+                parts = list_parts([found.inventory])
+                yield from (part for part in parts if not _was_rejected(found, part, epoch, recorded))
 
     def _merge_predecessors(self, result: Candidate) -> dict[str, int]:
         return unreadable.merge_predecessors([one for one in self._streams if one.epoch == result.stream.epoch])
@@ -405,11 +407,12 @@ def _is_own_past(result: Candidate, stream: Stream, history: Sequence[Inventory]
     return is_watched and all(inventory.checkpoint.epoch == epoch for inventory in history)
 
 
-def _was_rejected(found: Evidence, epoch: int, recorded: dict[str, int]) -> bool:
+def _was_rejected(found: Evidence, part: Inventory, epoch: int, recorded: dict[str, int]) -> bool:
     """Whether an operator has given this up, by the restore or the accepted loss that began the result's epoch."""
-    if found.inventory.checkpoint.epoch == epoch:
+    if part.checkpoint.epoch == epoch:
         return False
-    return found.stream.epoch == epoch or found.number <= recorded.get(found.stream.id, -1)
+    number = part.segment if found.backup is None else found.backup.number
+    return found.stream.epoch == epoch or number <= recorded.get(found.stream.id, -1)
 
 
 def _list_failures(result: Candidate, proof: ProofResult, ways_back: Sequence[WayBack]) -> Iterator[str]:

@@ -5,7 +5,6 @@ from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
-from keystead.admin.backup.common.memory_check import RESTORE, MemoryCheck
 from keystead.admin.backup.common.proof import ProofResult, prove_backup
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.survey import FoundBackup, Stream, build_target_error
@@ -25,6 +24,7 @@ from keystead.errors import FormatError, OperatorError, PeerUnavailable, Refusal
 from keystead.output.formatting import format_time
 from keystead.output.progress import show_progress
 from keystead.output.result import Dialog
+from keystead.persistence.spilling_map import spill_beside
 from keystead.primitives import age
 
 _BYTES_PER_MEGABYTE: Final = 1_000_000
@@ -64,10 +64,9 @@ class Evidence(NamedTuple):
     """An inventory, and where in the target it is from."""
 
     stream: Stream
-    number: int
     inventory: Inventory
     backup: FoundBackup | None = None
-    """None for an entry in a segment."""
+    """None for entries in segments."""
 
 
 class Unpacker:
@@ -80,7 +79,6 @@ class Unpacker:
         create_scratch: Callable[[], AbstractContextManager[Scratch]],
         stack: ExitStack,
         dialog: Dialog,
-        memory: MemoryCheck | None = None,
     ) -> None:
         """The candidates stay unpacked until ``stack`` is closed."""
         self._source = source
@@ -88,7 +86,6 @@ class Unpacker:
         self._create_scratch = create_scratch
         self._stack = stack
         self.dialog = dialog
-        self._memory = memory or MemoryCheck(RESTORE, dialog)
         self._inventories: dict[str, list[Inventory]] = {}
         self.damaged: dict[str, str] = {}
         """Why each backup that was tried in vain is unusable, by path."""
@@ -131,16 +128,14 @@ class Unpacker:
         inventories = self._inventories[backup.path]
         if stream.directory is not None and stream.last_segment is not None:
             summary = summaries.apply_changes(scratch.directory, summary, self._source, stream.directory, self.dialog)
-            self._memory.add_database(backup.description.domain, scratch.database)
             inventories = contents.read_database(scratch.database, stream.end_time)
         return Candidate(stream, backup, scratch, summary, inventories)
 
     def collect_evidence(self, stream: Stream) -> Iterator[Evidence]:
         """Yield all that the readable files of a stream say about keys."""
-        entries = []
-        for number, entry in summarize_entries(self.read_entries(stream)):
-            entries.append(entry)
-            yield Evidence(stream, number, entry)
+        with self._create_scratch() as scratch:
+            entries = list(summarize_entries(self.read_entries(stream), spill_beside(scratch.database)))
+        yield from (Evidence(stream, run) for run in entries)
         # A backup need not be downloaded if an earlier one of its epoch and the entries around it say the same.
         compared: list[Checkpoint] = []
         for backup in reversed(stream.backups):
@@ -152,7 +147,7 @@ class Unpacker:
                 with self._create_scratch() as scratch:
                     self.unpack(backup, scratch)
             if inventories := self._inventories.get(backup.path):
-                yield from (Evidence(stream, backup.number, inventory, backup) for inventory in inventories)
+                yield from (Evidence(stream, inventory, backup) for inventory in inventories)
                 compared.append(checkpoint)
 
     def read_material_ids(
@@ -208,7 +203,6 @@ class Unpacker:
             return None
         try:
             summary = summaries.verify_unpacked_backup(manifest, scratch.directory)
-            self._memory.add_database(backup.description.domain, scratch.database)
             self._inventories[backup.path] = contents.read_database(scratch.database, manifest.taken)
         except OperatorError as error:
             self.damaged[backup.path] = error.problem

@@ -73,7 +73,7 @@ def test_the_record_of_another_key_does_not_count(site):
     documents = {path.name: path.read_bytes() for path in (host.data / "domain").iterdir()}
     given = ProofInput(host.domain.state.domain, documents, {"module-1": host.domain.hosts[0].disk.snapshot()})
     record = host.run(host.ports.reader.get_record(host.first_key))
-    output = open_keys(given, [(host.first_key, record), ("other", record)], SystemRandomness(), 0)
+    output = open_keys(given, [(host.first_key, record), ("other", record)], SystemRandomness(), 0, {})
     assert (output.opened, output.unreadable) == (1, ["other"])
 
 
@@ -83,7 +83,7 @@ def test_an_intact_record_whose_material_does_not_decrypt_is_unreadable(site, mo
     given = ProofInput(host.domain.state.domain, documents, {"module-1": host.domain.hosts[0].disk.snapshot()})
     record = host.run(host.ports.reader.get_record(host.first_key))
     monkeypatch.setattr(DomainVault, "rewrap_token", Mock(side_effect=RecordError("its domain key is unknown")))
-    output = open_keys(given, [(host.first_key, record)], SystemRandomness(), 0)
+    output = open_keys(given, [(host.first_key, record)], SystemRandomness(), 0, {})
     assert (output.opened, output.unreadable) == (0, [host.first_key])
 
 

@@ -1,13 +1,20 @@
 """A drill on a host succeeds only with that host's keys."""
 
+import io
 import shutil
 
 import pytest
 
+from keystead.admin.backup.pods import drill as pod_drill
+from keystead.admin.backup.restore import drill
 from keystead.admin.backup.status.automatic_status import check_automatic_backups
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
+from keystead.admin.cluster.pipe import Pipe
 from keystead.backup.state.continuous_files import read_drills, read_policy
+from keystead.core.backup.inventory import list_parts
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import TerminalDialog
+from keystead.persistence import spilling_map
 from tests.simulators import backup_host
 
 pytestmark = pytest.mark.slow
@@ -94,3 +101,14 @@ def test_a_drill_that_fails_for_another_reason_leaves_the_check_alone(site, host
     (site.folder / "empty").mkdir()
     site.drill("--data", host.data, "--from", "empty", status=ExitStatus.NOT_FOUND)
     assert not fails_check(host)
+
+
+def test_the_keys_of_a_pod_reach_the_operator_in_parts(host, monkeypatch):
+    monkeypatch.setattr(drill, "wait_for_upload", lambda *_: None)
+    monkeypatch.setattr(spilling_map, "_MAX_MEMORY_BYTES", 0)
+    answers = io.BytesIO()
+    pod_drill.send_expectation(Pipe(io.BytesIO(), answers), host.data, host.data, pod_drill.DrillRequest(""))
+    pipe = Pipe(io.BytesIO(answers.getvalue()), io.BytesIO())
+    expected = pod_drill._ask_for_expectation(pipe, "", TerminalDialog())  # noqa: SLF001
+    database = list_parts(expected.knowledge.inventories[:1])
+    assert [key_id for part in database for key_id in part.key_ids] == [host.first_key]
