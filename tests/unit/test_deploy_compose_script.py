@@ -104,3 +104,22 @@ def test_the_script_knows_which_options_take_no_value(run_script, command):
 def test_no_output_reaches_dockers_log(run_script, tmp_path, arguments):
     run_script(arguments)
     assert (tmp_path / "driver").read_text() == "none\n"
+
+
+@pytest.mark.parametrize(("init_status", "steps"), [(0, 3), (6, 2), (3, 1)])
+def test_init_with_start_also_starts_the_services_and_finishes_a_restore(tmp_path, init_status, steps):
+    (tmp_path / "docker").write_text(
+        f'#!/bin/sh\necho "$@" >> {tmp_path}/words\ncase "$*" in *" init init "*) exit {init_status};; esac\n'
+    )
+    (tmp_path / "docker").chmod(0o755)
+    command = [SCRIPT, "init", "--start", "--recovery-key", "my key", "--take-over"]
+    environment = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
+    finished = subprocess.run(command, stdin=subprocess.DEVNULL, cwd=tmp_path, env=environment, check=False)
+    assert finished.returncode == init_status
+    expected = [
+        "init --recovery-key my key --take-over",
+        "compose up --detach --wait",
+        "restore --finish --recovery-key my key",
+    ]
+    lines = (tmp_path / "words").read_text().splitlines()
+    assert [line.split(" init ", 1)[-1] for line in lines] == expected[:steps]

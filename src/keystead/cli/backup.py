@@ -1,9 +1,11 @@
 """``keystead backup`` and ``keystead restore``."""
 
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
 
+import msgspec
 import typer
 from msgspec.structs import replace
 
@@ -20,6 +22,7 @@ from keystead.primitives import presence
 if TYPE_CHECKING:
     from keystead.admin.backup.restore.adoption import Survivor
     from keystead.admin.cluster.kubectl import Cluster
+    from keystead.admin.cluster.pod_directory import Directory
 
 BackupFileArgument = Annotated[Path, typer.Argument(help="The backup file.")]
 S3SettingsOption = Annotated[
@@ -213,11 +216,17 @@ def drill(  # noqa: PLR0913, options of a command
     s3_settings: S3SettingsOption = None,
     backup_path: BackupChoiceOption = None,
     medium: Annotated[
-        Path | None, typer.Option(metavar="DIRECTORY", help="Open the keys with this recovery member.")
+        Path | None,
+        typer.Option(
+            metavar="DIRECTORY", help="Open the keys with this recovery member.", rich_help_panel=RARE_OPTIONS
+        ),
     ] = None,
     passphrase_file: PassphraseFileOption = None,
     device: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Open the keys with the HSM that this file describes.")
+        Path | None,
+        typer.Option(
+            metavar="FILE", help="Open the keys with the HSM that this file describes.", rich_help_panel=RARE_OPTIONS
+        ),
     ] = None,
     record: Annotated[
         list[str] | None,
@@ -226,12 +235,16 @@ def drill(  # noqa: PLR0913, options of a command
             help="Record that a drill on another machine has just passed with this recovery key's fingerprint, "
             "or with this member. With stored-objects, record a test of your own copy of the embedded object store. "
             "Releases no backup. Can be repeated.",
+            rich_help_panel=RARE_OPTIONS,
         ),
     ] = None,
     interval_days: Annotated[
         int | None,
         typer.Option(
-            min=0, max=36_500, help="Fail this region's check after this many days without a drill; 0 for 180."
+            min=0,
+            max=36_500,
+            help="Fail this region's check after this many days without a drill; 0 for 180.",
+            rich_help_panel=RARE_OPTIONS,
         ),
     ] = None,
     delete_old_copies: Annotated[
@@ -240,22 +253,37 @@ def drill(  # noqa: PLR0913, options of a command
             "--delete-old-copies",
             help="After a successful drill, open the backups that never expire, and delete each one whose live keys "
             "the current backups have.",
+            rich_help_panel=RARE_OPTIONS,
         ),
     ] = False,
     old_recovery_key: Annotated[
         list[Path] | None,
-        typer.Option(metavar="FILE", help="A replaced recovery key that opens old copies. Can be repeated."),
+        typer.Option(
+            metavar="FILE",
+            help="A replaced recovery key that opens old copies. Can be repeated.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = None,
     yes: Annotated[
-        bool, typer.Option("--yes", help="Do not ask before deleting old copies. They are still compared.")
+        bool,
+        typer.Option(
+            "--yes",
+            help="Do not ask before deleting old copies. They are still compared.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
-    """Restore into a scratch directory and use the keys. Fails on any gap. By default, tests this host's target."""
+) -> Result:
+    """Test that the backups restore every key.
+
+    It restores into a scratch directory, uses the keys, and fails on any gap. By default, it tests this host's target.
+
+    Example: keystead backup drill --recovery-key recovery.key
+    """
     from keystead.admin.backup.restore.drill import run_drill
     from keystead.admin.backup.restore.old_copies import parse_deletion_options
     from keystead.admin.backup.settings.continuous import parse_optional_target
+    from keystead.admin.backup.status.drill_log import change_drill_log
     from keystead.admin.recovery.drill import load_key_opener
 
     deletion = parse_deletion_options(
@@ -264,7 +292,8 @@ def drill(  # noqa: PLR0913, options of a command
     if record or interval_days is not None:
         if any((recovery_key, source, s3_settings, backup_path, medium, passphrase_file, device, deletion)):
             raise UsageError("--record and --interval-days run no drill", "omit them, or the options of the drill")
-        _change_drill_log(data, record or [], interval_days, as_json=as_json)
+        with _open_directory(data) as directory:
+            return change_drill_log(directory, record or [], interval_days)
     if recovery_key is None:
         raise UsageError("a drill needs a recovery key", "name its file with --recovery-key")
     replay = parse_optional_target(source, s3_settings)
@@ -272,22 +301,17 @@ def drill(  # noqa: PLR0913, options of a command
     if cluster := _get_cluster():
         from keystead.admin.backup.pods.drill import run_drill as drill_cluster
 
-        result = drill_cluster(cluster, replay, recovery_key, backup_path or (), open_keys, _DIALOG, deletion)
-        _finish(result, as_json=as_json)
-    _finish(run_drill(data, replay, recovery_key, backup_path or (), open_keys, _DIALOG, deletion), as_json=as_json)
+        return drill_cluster(cluster, replay, recovery_key, backup_path or (), open_keys, _DIALOG, deletion)
+    return run_drill(data, replay, recovery_key, backup_path or (), open_keys, _DIALOG, deletion)
 
 
-def _change_drill_log(data: Path, declared: list[str], interval_days: int | None, *, as_json: bool) -> NoReturn:
-    from keystead.admin.backup.status.drill_log import change_drill_log
-    from keystead.admin.cluster.remote_command import run_in_pod
+def _open_directory(data: Path) -> AbstractContextManager[Directory]:
+    """Return the data directory, or with ``--namespace`` that of a coordinator's pod."""
+    from keystead.admin.cluster.pod_directory import open_pod_directory
     from keystead.host.service_names import COORDINATOR_SERVICE
 
-    if cluster := _get_cluster():
-        words = ["backup", "drill", *(f"--record={name}" for name in declared), *["--json"] * as_json]
-        if interval_days is not None:
-            words.append(f"--interval-days={interval_days}")
-        raise typer.Exit(run_in_pod(cluster, COORDINATOR_SERVICE, words, (), ""))
-    _finish(change_drill_log(data, declared, interval_days), as_json=as_json)
+    cluster = _get_cluster()
+    return nullcontext(data) if cluster is None else open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE))
 
 
 @app.command()
@@ -300,19 +324,14 @@ def fetch(
     source: FromOption = None,
     s3_settings: S3SettingsOption = None,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Put back keys whose rows were deleted from the database or rolled back. By default, uses this host's target."""
     from keystead.admin.backup.restore.single_keys import fetch_keys
     from keystead.admin.backup.settings.continuous import parse_optional_target
-    from keystead.admin.cluster.pod_directory import open_pod_directory
-    from keystead.host.service_names import COORDINATOR_SERVICE
 
     replay = parse_optional_target(source, s3_settings)
-    if cluster := _get_cluster():
-        with open_pod_directory(cluster, cluster.find_pod(COORDINATOR_SERVICE)) as directory:
-            _finish(fetch_keys(directory, keys or (), replay, recovery_key, _DIALOG), as_json=as_json)
-    _finish(fetch_keys(data, keys or (), replay, recovery_key, _DIALOG), as_json=as_json)
+    with _open_directory(data) as directory:
+        return fetch_keys(directory, keys or (), replay, recovery_key, _DIALOG)
 
 
 @recipient_app.command("add")
@@ -414,21 +433,42 @@ def stop_backups(
 
 
 def restore(  # noqa: C901, PLR0913 - one for each option
+    context: typer.Context,
     archive: Annotated[Path | None, typer.Argument(help="An unencrypted file of an earlier version.")] = None,
     *,
     source: FromOption = None,
-    recovery_key: Annotated[Path | None, typer.Option(metavar="FILE", help="The recovery key, for --from.")] = None,
+    recovery_key: Annotated[Path | None, typer.Option(metavar="FILE", help="The file with the recovery key.")] = None,
+    finish: Annotated[
+        bool,
+        typer.Option(
+            "--finish",
+            help="Once the restored host runs: take over, resume and test the backups, and confirm the clock if that "
+            "can destroy nothing.",
+        ),
+    ] = False,
+    take_over: Annotated[
+        bool, typer.Option("--take-over", help="With --finish: do not ask whether the original is permanently gone.")
+    ] = False,
     backup_path: BackupChoiceOption = None,
     accept_gap: Annotated[
-        bool, typer.Option("--accept-gap", help="Restore even if changes or keys are missing.")
+        bool,
+        typer.Option("--accept-gap", help="Restore even if changes or keys are missing.", rich_help_panel=RARE_OPTIONS),
     ] = False,
     data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     against: Annotated[
-        Path | None, typer.Option(help="Compare with the data directory being replaced, and show what would be lost.")
+        Path | None,
+        typer.Option(
+            help="Compare with the data directory being replaced, and show what would be lost.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = None,
     changes_from: Annotated[
         str | None,
-        typer.Option(metavar="DIRECTORY-OR-URL", help="With an unencrypted file: the target with its later changes."),
+        typer.Option(
+            metavar="DIRECTORY-OR-URL",
+            help="With an unencrypted file: the target with its later changes.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = None,
     s3_settings: S3SettingsOption = None,
     until: Annotated[
@@ -440,28 +480,53 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         ),
     ] = None,
     database: Annotated[
-        str | None, typer.Option(metavar="URL", help="With --namespace: the empty PostgreSQL database for the keys.")
+        str | None,
+        typer.Option(
+            metavar="URL",
+            help="With --namespace: the empty PostgreSQL database for the keys.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = None,
     adopt_database: Annotated[
         list[str] | None,
-        typer.Option(metavar="URL", help="Go on with this surviving PostgreSQL database. Repeat it for each region."),
+        typer.Option(
+            metavar="URL",
+            help="Go on with this surviving PostgreSQL database. Repeat it for each region.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = None,
     database_password_file: Annotated[
-        Path | None, typer.Option(metavar="FILE", resolve_path=True, help="File with the password of the database.")
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            resolve_path=True,
+            help="File with the password of the database.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = None,
     old_modules_are_gone: Annotated[
-        bool, typer.Option("--old-modules-are-gone", help="Adopt without asking whether the old modules can still run.")
+        bool,
+        typer.Option(
+            "--old-modules-are-gone",
+            help="Adopt without asking whether the old modules can still run.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show what would be lost, and change nothing.")] = False,
-    as_json: JsonOption = False,
-) -> None:
-    """Restore a backup to a data directory, which must be new or empty. With --namespace, print Kubernetes objects.
+) -> Result:
+    """Restore a backup after a disaster.
 
+    The data directory must be new or empty. With --namespace, this prints Kubernetes objects instead.
     Stored objects and audit trails are not in a backup.
+
+    Example: keystead restore --from /mnt/backup --recovery-key recovery.key --data restored
     """
     from keystead.admin.backup.common.target_parts import refuse_part_of_target, refuse_unencrypted_source
+    from keystead.admin.backup.restore.destination import run_restore
     from keystead.host.restore_marker import mark_restore_begun
 
+    if finish or take_over:
+        return _finish_restore(context, data, recovery_key, takes_over=take_over)
     cluster = None if dry_run else _get_cluster()
     if not dry_run and cluster is None:
         mark_restore_begun(data)
@@ -502,11 +567,11 @@ def restore(  # noqa: C901, PLR0913 - one for each option
         destination = Destination(
             cluster, url, database_password_file, recovery_key, s3_settings, is_output_a_terminal()
         )
-        _finish(restore_into_namespace(destination, origin, _DIALOG), as_json=True)
+        return _show_objects(restore_into_namespace(destination, origin, _DIALOG))
     if database is not None and not dry_run:
         raise UsageError("--database is for a restore with --namespace", "omit it here, and give it to keystead init")
     if restore_into is not None:
-        _finish(restore_into(data), as_json=as_json)
+        return run_restore(restore_into, data, dry_run=dry_run)
     if archive is not None:
         refuse_part_of_target(archive, recovery_key)
     if archive is None or recovery_key is not None or backup_path:
@@ -520,11 +585,41 @@ def restore(  # noqa: C901, PLR0913 - one for each option
     from keystead.admin.backup.files.commands import restore_backup, restore_with_database
     from keystead.admin.backup.settings.continuous import parse_replay_options
 
-    if survivor is not None:
-        _finish(restore_with_database(archive, data, survivor, _DIALOG, dry_run=dry_run), as_json=as_json)
     changes = None if changes_from is None else parse_replay_options(changes_from, s3_settings, until)
-    result = restore_backup(archive, data, against, _DIALOG, changes, accepts_gap=accept_gap, dry_run=dry_run)
-    _finish(result, as_json=as_json)
+    restore_into = partial(
+        restore_backup,
+        archive,
+        against=against,
+        dialog=_DIALOG,
+        source=changes,
+        accepts_gap=accept_gap,
+        dry_run=dry_run,
+    )
+    if survivor is not None:
+        restore_into = partial(restore_with_database, archive, survivor=survivor, dialog=_DIALOG, dry_run=dry_run)
+    return run_restore(restore_into, data, dry_run=dry_run)
+
+
+def _finish_restore(context: typer.Context, data: Path, recovery_key: Path | None, *, takes_over: bool) -> Result:
+    from keystead.admin.provision.finish_restore import finish_restore
+
+    given = {name for name, value in context.params.items() if value}
+    if recovery_key is None or given - {"data", "take_over", "as_json"} != {"finish", "recovery_key"}:
+        raise UsageError(
+            "options are missing or conflict",
+            "first restore without --finish and --take-over, and start the host. "
+            "Then give --finish only with --recovery-key, and any --take-over",
+        )
+    with _open_directory(resolve_data_directory(context, data)) as directory:
+        return finish_restore(directory, recovery_key, _DIALOG, takes_over=takes_over)
+
+
+def _show_objects(result: Result) -> Result:
+    """The objects are for kubectl, so they are JSON even without ``--json``, and get no further member."""
+    if result.report is None:
+        return result
+    text = msgspec.json.format(msgspec.json.encode(result.report)).decode()
+    return msgspec.structs.replace(result, changed=None, lines=text.split("\n"))
 
 
 def _parse_survivor(

@@ -52,7 +52,8 @@ def resolve_data_directory(context: typer.Context, data: Path) -> Path:
     """
     if is_cluster_selected() or context.params.get("iam"):
         return data
-    command = find_command_or_group(context.command_path.removeprefix(context.find_root().command_path).split())
+    words = context.command_path.removeprefix(context.find_root().command_path).split()
+    command = find_command_or_group(["take-over"] if context.params.get("finish") else words)  # as in cli/selection.py
     data = _choose_data_directory(context, command, data)
     # A variable such as KEYSTEAD_DATA is easily forgotten, so it does not settle who loses or gains access.
     is_about_access = command.place in {Place.IDENTITIES, Place.IAM}

@@ -10,6 +10,7 @@ from keystead.cli.command_line import CommandLine
 from keystead.errors import OperatorError
 from keystead.host.advice import Selection
 from keystead.host.commands.row import Accepts, Command, Place, Regions
+from keystead.host.commands.table import COMMANDS
 from keystead.host.config import production
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY, STATE_DIRECTORY
 from keystead.host.data_directory import (
@@ -34,6 +35,8 @@ def read_selection(line: CommandLine) -> Selection:
     row = line.row
     if row is None:
         return Selection()
+    if row.name == "restore" and line.has("--finish"):  # this creates no installation, but selects one
+        row = COMMANDS["take-over"]
     if line.has("--iam"):
         iam_options = ("--iam", *_list_options(line, "--profile", "--ca-bundle"))
         return Selection(client_options=_list_options(line, "--profile", "--region"), iam_options=iam_options)

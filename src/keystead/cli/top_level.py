@@ -205,12 +205,12 @@ def take_over_from_original(
     *,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask whether the original is permanently gone.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Make restored, moved or cloned data the original, which may destroy keys in its HSMs and key stores."""
     from keystead.admin.provision.changes import take_over
+    from keystead.output.printing import TerminalDialog
 
-    raise typer.Exit(take_over.take_over_from_original(data, yes=yes, as_json=as_json))
+    return take_over.take_over_from_original(data, TerminalDialog(), yes=yes)
 
 
 @app.command()

@@ -79,7 +79,7 @@ def test_a_restored_copy_destroys_nothing_in_an_hsm_until_it_takes_over(tmp_path
         target.mkdir()
         run(original, "backup", "setup", "--to", str(target), *recovery_key).check_returncode()
     advice = run(tmp_path / "other", "restore", "--from", str(target), *recovery_key).stderr
-    assert f"keystead take-over --data {tmp_path / 'other'}" in advice
+    assert f"keystead restore --finish --recovery-key {recovery_key[1]} --data {tmp_path / 'other'}" in advice
     assert f"restored; next: keystead up --data {tmp_path / 'other'}" in advice
     assert f"keystead take-over --data {copy}" in run(copy, "restore", backup).stderr
 

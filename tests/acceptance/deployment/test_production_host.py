@@ -87,7 +87,7 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     client = lost.create_client(report)
     kept = retry_until_success(client.create_key)["KeyMetadata"]["KeyId"]
     sealed = client.encrypt(KeyId=kept, Plaintext=b"kept")["CiphertextBlob"]
-    assert run_json_command("take-over", "--data", str(lost.state)) == {"taken_over": []}
+    assert run_json_command("take-over", "--data", str(lost.state)) == {"taken_over": [], "changed": False}
     write_unencrypted_file(lost.state, Path(backup), root_slots=True)
     lost.kill()
 
@@ -98,7 +98,7 @@ def test_a_backup_is_restored_in_production_and_elsewhere(hosts: list[Production
     with allow_forked_services():
         new.start()
     assert retry_until_success(lambda: new.create_client(report).decrypt(CiphertextBlob=sealed))["Plaintext"] == b"kept"
-    assert run_json_command("take-over", "--yes", "--data", str(new.state)) == {"taken_over": [report["region"]]}
+    assert run_json_command("take-over", "--yes", "--data", str(new.state))["taken_over"] == [report["region"]]
 
     run_json_command("restore", backup, "--data", str(tmp_path / "restored"))
     with allow_forked_services(), running_keystead(tmp_path / "restored") as service:

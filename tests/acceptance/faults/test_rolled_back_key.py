@@ -3,6 +3,7 @@
 import json
 import os
 import re
+from functools import partial
 from urllib.request import urlopen
 
 import psutil
@@ -26,6 +27,7 @@ from tests.acceptance.service import (
 )
 from tests.acceptance.service_processes import find_free_port
 from tests.alerts import list_triggering_metrics
+from tests.twice import run_twice
 
 pytestmark = pytest.mark.slow
 
@@ -68,6 +70,10 @@ def test_the_key_raises_the_alert_and_blocks_a_rotation_until_the_loss_is_accept
         wait_until(lambda: not count_records_under(data, old_domain_key.id))
 
 
+def run_for_data(data, *words):
+    return run_keystead_command(*words, "--data", str(data))
+
+
 def test_restarted_modules_rewrap_no_shredded_key_and_its_backup_ends_the_block(tmp_path):
     def run(*words):
         ended = run_keystead_command(*map(str, words), "--data", str(data))
@@ -91,7 +97,7 @@ def test_restarted_modules_rewrap_no_shredded_key_and_its_backup_ends_the_block(
         wait_until(lambda: key in operator.read_rotation_status().trouble)
         modify_repository(data, ("UPDATE keys SET head_hash = ?", live_row[1:]))
         wait_until(lambda: "backup fetch" in run("repository", "losses"))
-        run("backup", "fetch", "--recovery-key", recovery_key)
+        run_twice(partial(run_for_data, data), "backup fetch", "--recovery-key", recovery_key)
         operator.wait_for_stage("resealed")
     assert query_repository(data, "SELECT token FROM key_tokens") == tokens
 

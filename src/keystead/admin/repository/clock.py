@@ -127,8 +127,7 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
         print_message(f"this host's clock says {format_time(HostClock().now())}", *lines)
         require_yes("Is the clock right, and may all keys, material and backups that are due be destroyed?", yes=yes)
         for directory in regions:
-            _confirm_for_retention(directory)
-            asyncio.run(_confirm_for_keys(directory))
+            confirm_region(directory)
     except RepositoryError as error:
         status = format_command("status", data=data)
         raise UnreachableError(f"cannot confirm the clock in the database: {error}", f"check {status}") from None
@@ -148,6 +147,12 @@ def _require_complete_list(report: ClockReport) -> None:
             f"the clock was not confirmed, because nothing lists what that would destroy: {report.describe()}",
             f"if Keystead runs, try again in a few minutes; otherwise start it first: {get_layout().advise_start()}",
         )
+
+
+def confirm_region(data: Path) -> None:
+    """Let the skipped time count in one region; raises OperatorError, RepositoryError."""
+    _confirm_for_retention(data)
+    asyncio.run(_confirm_for_keys(data))
 
 
 async def _confirm_for_keys(data: Path) -> None:

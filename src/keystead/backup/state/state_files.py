@@ -37,7 +37,9 @@ PREDECESSORS_FILE: Final = "continuous-backup.predecessors"
 DRILLS_FILE: Final = "drills"
 FAILED_DRILL_FILE: Final = "failed-drill"
 NOTICE_FILES: Final = frozenset({OWN_NOTICES_FILE, NEWER_NOTICE_FILE})
+RESTORE_RECORD_FILE: Final = "restore.json"
 HOST_ONLY_FILES: Final = NOTICE_FILES | {
+    RESTORE_RECORD_FILE,
     NEWER_USERS_NAME,
     NEWER_USERS_TIME_FILE,
     FIRST_ROUND_FILE,

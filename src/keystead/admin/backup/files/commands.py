@@ -13,7 +13,7 @@ from keystead.admin.backup.common.proof import describe_failed_test, prove_backu
 from keystead.admin.backup.common.replay_options import MAX_S3_ATTEMPTS, ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
 from keystead.admin.backup.common.survey import DirectorySnapshot
-from keystead.admin.backup.restore import adoption, contents
+from keystead.admin.backup.restore import adoption, contents, record
 from keystead.admin.backup.restore.destination import create_data_directory
 from keystead.admin.backup.restore.replay import (
     convert_target_errors,
@@ -198,6 +198,7 @@ def restore_to_directory(
         record_restored_backup(restored, summary.manifest)
         summary = replay_changes_and_find_losses(restored, summary, against, source, dialog)
         _refuse_gaps(summary, accepts_gap=accepts_gap)
+        record.update_record(restored, lost_revocations=summary.lost_revocations)
         return summary
 
 

@@ -33,6 +33,7 @@ from keystead.host import service_names
 from keystead.host.config import pods
 from keystead.output.result import Dialog, Result
 from keystead.persistence.spilling_map import spill_into
+from keystead.primitives import age
 
 
 class DrillRequest(Message, frozen=True):
@@ -89,9 +90,14 @@ def run_drill(
     open_keys: KeyOpener | None,
     dialog: Dialog,
     deletion: DeletionOptions | None = None,
+    *,
+    identity: age.Identity | None = None,
 ) -> Result:
-    """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore."""
-    identity = recovery_keys.read_recovery_key(recovery_key)
+    """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore.
+
+    ``identity`` is the content of ``recovery_key``, if the command has read that already.
+    """
+    identity = identity or recovery_keys.read_recovery_key(recovery_key)
     coordinator = cluster.find_pod(service_names.COORDINATOR_SERVICE)
     pod = coordinator.name
     has_writer = pods.BACKUP_SERVICE in coordinator.containers
@@ -120,7 +126,7 @@ def run_drill(
             with open_pod_directory(cluster, coordinator) as directory:
                 current = [(directory, region.result) for region in drilled.values()]
                 delete_old_copies(current, options, identity, deletion, builder)
-    return builder.result
+    return replace(builder.result, changed=True)
 
 
 def _ask_for_expectation(pipe: Pipe, target: str, dialog: Dialog) -> _Expectation:

@@ -1,13 +1,17 @@
 """Turns unpacked backups into a data directory, which is either complete or not usable at all."""
 
 import asyncio
+import os
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from keystead.admin.audit.restore_point import record_restore_point
+from keystead.admin.backup.restore import record
 from keystead.backup.full import old_copies
 from keystead.backup.full.scratch import SCRATCH_PREFIX, Scratch, create_temporary_directory
 from keystead.backup.state import copy_mark
@@ -24,10 +28,12 @@ from keystead.host.data_directory import (
     find_shared_services_directory,
 )
 from keystead.host.directory_stamp import hide_from_git, write_stamp
+from keystead.host.exit_status import ExitStatus
 from keystead.host.safe_paths import write_new_file
 from keystead.host.stop_signals import STOP_SIGNALS
 from keystead.host.syncing import sync_with_parent
 from keystead.host.system import HostClock
+from keystead.output.result import Remark, Result
 from keystead.persistence.engines import engine
 from keystead.persistence.engines.sqlite import merge_wal
 from keystead.persistence.history.journal import SqlJournal
@@ -40,9 +46,13 @@ _MEMORY_DIRECTORY: Final = Path("/run")
 
 @contextmanager
 def create_data_directory(data: Path) -> Iterator[Path]:
-    """Yield an empty directory to restore into, which becomes ``data`` if the block succeeds; raises OperatorError."""
+    """Yield an empty directory to restore into, which becomes ``data`` if the block succeeds; raises OperatorError.
+
+    If ``data`` has the same result already, and Keystead has never run on it, it stays as it is.
+    """
     try:
-        _require_empty(data)
+        if record.read_unused_fingerprint(data) is None:
+            _require_empty(data)
         _require_encrypted_place(data)
         data.parent.mkdir(parents=True, exist_ok=True)
         parent = restore_marker.find_work_directory(data)
@@ -53,17 +63,11 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             restored.mkdir(mode=0o700)
             yield restored
             _require_named_region(restored, data)
-            hide_from_git(restored)
-            record_restore_point(restored)
-            for region in [restored, *presence.glob(restored, f"{REGIONS_DIRECTORY}/*")]:
-                record_restored_version(region)
-                copy_mark.mark_as_restored(region)
-                if presence.exists(region / SQLITE_FILE):  # an adopted database has lost nothing, and keeps its epoch
-                    old_copies.migrate_database(region)
-                    old_copies.record_migration(region)  # a replay has migrated only the database
-                    _start_journal_epoch(region / SQLITE_FILE)
-                for path in (region / DOMAIN_DIRECTORY).iterdir():
-                    path.chmod(_PUBLIC_FILE_MODE)
+            _mark_as_restored(restored)
+            fingerprint = record.compute_fingerprint(restored)
+            if fingerprint == record.read_unused_fingerprint(data):
+                return
+            record.update_record(restored, fingerprint=fingerprint)
             for path in [*presence.walk(restored), restored]:
                 sync_with_parent(path)
             _require_empty(data)  # again, because another restore may have finished first
@@ -76,6 +80,30 @@ def create_data_directory(data: Path) -> Iterator[Path]:
         restore_marker.remove_restore_marker(data)
     except OSError as error:
         raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
+
+
+def _mark_as_restored(restored: Path) -> None:
+    hide_from_git(restored)
+    record_restore_point(restored)
+    for region in [restored, *presence.glob(restored, f"{REGIONS_DIRECTORY}/*")]:
+        record_restored_version(region)
+        copy_mark.mark_as_restored(region)
+        if presence.exists(region / SQLITE_FILE):  # an adopted database has lost nothing, and keeps its epoch
+            old_copies.migrate_database(region)
+            old_copies.record_migration(region)  # a replay has migrated only the database
+            _start_journal_epoch(region / SQLITE_FILE)
+        for path in (region / DOMAIN_DIRECTORY).iterdir():
+            path.chmod(_PUBLIC_FILE_MODE)
+
+
+def run_restore(restore_into: Callable[[Path], Result], data: Path, *, dry_run: bool) -> Result:
+    """Restore into a directory, and say in the result whether that has changed it; raises OperatorError."""
+    was_present = os.path.lexists(data / INSTALLATION_FILE)
+    result = restore_into(data)
+    if was_present and not dry_run and result.status in {ExitStatus.DONE, ExitStatus.WAITING}:
+        verdict = Remark(f"{data} has this restore already, and was left as it is")
+        result = replace(result, headlines=[verdict, *result.headlines])
+    return replace(result, changed=not was_present and os.path.lexists(data / INSTALLATION_FILE))
 
 
 def move_scratch(scratch: Scratch, directory: Path) -> None:
@@ -96,7 +124,12 @@ def _require_empty(data: Path) -> None:
         return
     ignored = (SCRATCH_PREFIX, restore_marker.MARKER_FILE, presence.LOST_AND_FOUND_DIRECTORY)
     if not presence.is_dir(data) or not all(path.name.startswith(ignored) for path in data.iterdir()):
-        raise ForbiddenError(f"{data} is not empty", "choose an empty directory with --data")
+        problem = f"{data} is not empty"
+        if record.read_unused_fingerprint(data) is not None:
+            problem += ": it has an earlier restore with other keys, users or options"
+        elif presence.is_dir(data) and presence.exists(data / INSTALLATION_FILE):
+            problem += ": it has an installation, whose later changes a restore would destroy"
+        raise ForbiddenError(problem, "choose an empty directory with --data")
 
 
 def _require_named_region(restored: Path, data: Path) -> None:

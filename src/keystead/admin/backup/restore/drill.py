@@ -68,10 +68,15 @@ def run_drill(
     open_keys: KeyOpener | None,
     dialog: Dialog,
     deletion: DeletionOptions | None = None,
+    *,
+    identity: age.Identity | None = None,
 ) -> Result:
-    """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore."""
+    """Restore into a scratch directory and use the keys; raises OperatorError if it finds nothing to restore.
+
+    ``identity`` is the content of ``recovery_key``, if the command has read that already.
+    """
     source = source or require_own_target(data)
-    identity = recovery_keys.read_recovery_key(recovery_key)
+    identity = identity or recovery_keys.read_recovery_key(recovery_key)
     directories, doubts = _find_installation(data)
     is_own_target = _is_own_target(data, source)
     known = {domain: read_host(path, source, dialog, is_expected=is_own_target) for domain, path in directories.items()}
@@ -108,7 +113,7 @@ def run_drill(
         if deletion is not None:
             current = [(directories[domain], region.result) for domain, region in drilled.items()]
             delete_old_copies(current, options, identity, deletion, builder)
-    return builder.result
+    return replace(builder.result, changed=True)
 
 
 def _describe_separate_regions(data: Path, directories: Mapping[str, Path], recovery_key: Path) -> dict[str, str]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from keystead.admin.backup.common import stored_objects, survey, target_parts
 from keystead.admin.backup.common.result_builder import ResultBuilder, join_results
-from keystead.admin.backup.restore import adoption, contents, destination, summaries
+from keystead.admin.backup.restore import adoption, contents, destination, record, summaries
 from keystead.admin.backup.restore.options import RestoreOptions, choose_regions
 from keystead.admin.backup.restore.region import HostKnowledge, RegionRestore
 from keystead.admin.backup.restore.replay import read_last_choices
@@ -22,6 +22,7 @@ from keystead.backup.settings.value import InstallationSettings, read_settings_f
 from keystead.backup.state.known_keys import record_restoring_key
 from keystead.backup.state.plan import BackupPlan, read_bucket_certificates
 from keystead.core.backup.inventory import list_parts
+from keystead.core.backup.notices import BackupChoices
 from keystead.core.backup.ways_back import WayKind, has_way
 from keystead.errors import ForbiddenError, PeerUnavailable
 from keystead.host.advice import is_cluster_selected
@@ -67,13 +68,18 @@ def restore_from_target(
             directories = [result.scratch.directory for result in results.values()]
             adoption.check_databases(directories, options.survivor, builder)
             return builder.result
+        plans = {}
         for (directory, result), tested in zip(results.items(), [report, *report.regions], strict=True):
             choices = read_last_choices(result.scratch.directory, result.stream.directory)
             destination.move_scratch(result.scratch, restored / directory)
             create.record_restored_backup(restored / directory, result.summary.manifest, tested.proof)
             record_restoring_key(restored / directory, identity, options.source.absolute_target, choices)
+            plans[tested.region] = _plan_backups(options, choices)
         is_staged = is_staging_directory(data.absolute())
-        if is_staged and "/" in report.backup:
+        is_automatic = "/" in report.backup  # automatic backups must not go to the directory of an extra copy
+        plans = plans if is_automatic and not is_staged else {}
+        record.update_record(restored, lost_revocations=report.lost_revocations, backups=plans)
+        if is_staged and is_automatic:
             _record_target(restored, options)
         adoption.adopt_databases([restored / directory for directory in results], options.survivor, data, builder)
         stack.close()  # gives the data directory its name
@@ -90,10 +96,19 @@ def _suggest_next_steps(
     options: RestoreOptions, report: RestoreReport, directories: Iterable[Path], data: Path, against: Path | None
 ) -> Result:
     remarks = stored_objects.find_missing_objects(data, against)
-    if not is_staging_directory(data.absolute()) or "/" not in report.backup:
-        remarks.append(_suggest_new_backups(options, report, data))
+    if "/" not in report.backup:
+        remarks.append(Remark("backups are off on the restored host; see docs/how-to/back-up-and-restore.md"))
     reports = dict(zip(directories, [report, *report.regions], strict=True))
     return join_results(Result(remarks=remarks), _suggest_start(reports, data, options.recovery_key))
+
+
+def _plan_backups(options: RestoreOptions, original: BackupChoices | None) -> BackupPlan:
+    """Return the original's choices, for the target that was restored from."""
+    source = options.source
+    plan = BackupPlan(source.absolute_target, source.s3, read_bucket_certificates(source.s3))
+    if original is None:
+        return plan
+    return replace(plan, root_secrets=original.root_secrets, keep=original.keep, keep_days=original.keep_days)
 
 
 def _record_target(restored: Path, options: RestoreOptions) -> None:
@@ -221,19 +236,6 @@ def _suggest_start(reports: Mapping[Path, RestoreReport], data: Path, recovery_k
             obstacles.append(Remark(f"restored, but the modules cannot start without {report.also_needs}", [advice]))
     verdict = Result(headlines=obstacles) if obstacles else advise_start(data, recovery_key)
     return join_results(verdict, Result(remarks=remarks))
-
-
-def _suggest_new_backups(options: RestoreOptions, report: RestoreReport, data: Path) -> Remark:
-    # Automatic backups must not go to the directory of an extra copy.
-    if "/" not in report.backup:
-        return Remark("backups are off on the restored host; see docs/how-to/back-up-and-restore.md")
-    words = ["backup", "setup", "--to", options.source.target, "--recovery-key", str(options.recovery_key)]
-    if options.source.s3 is not None:
-        words += ["--s3-settings", "FILE"]
-    return Remark(
-        "backups are off on the restored host, and need another target if the original still exists; "
-        f"once it runs: {format_command(*words, data=data)}"
-    )
 
 
 def _suggest_unlocking(data: Path) -> str:

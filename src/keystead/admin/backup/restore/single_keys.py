@@ -7,6 +7,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from keystead.admin.backup.common import advice, survey
 from keystead.admin.backup.common.replay_options import ReplayOptions
 from keystead.admin.backup.common.result_builder import ResultBuilder
@@ -78,7 +80,7 @@ def fetch_keys(
         if missing:
             builder.add_remarks(coverage.list_remarks())
             raise _explain_missing_keys(missing, source.target, coverage)
-    return builder.result
+    return replace(builder.result, changed=bool(found))
 
 
 def _explain_missing_keys(missing: Sequence[KeyId], target: str, coverage: Coverage) -> NotFoundError:

@@ -32,15 +32,13 @@ def format_start_command(data: Path, recovery_key: Path = Path("FILE")) -> str:
         return format_command("up", data=find_main_data_directory(data))
     settings = read_settings_file(data) or InstallationSettings()
     backups = () if settings.backups is None else ("--recovery-key", recovery_key)
-    if get_layout().name is LayoutName.COMPOSE:
-        return f"{format_command('init', *backups)}; {get_layout().advise_start()}"
-    if settings.services:
+    if settings.services or get_layout().name is LayoutName.COMPOSE:
         return format_command("init", "--start", *backups)
     command = format_command("init", "--operator-key", "FILE", "--start", *backups)
     return f"{command}, with the other options of the former host"
 
 
-def advise_start(data: Path, recovery_key: Path = Path("FILE")) -> Result:
+def advise_start(data: Path, recovery_key: Path | None = None) -> Result:
     """Return the verdict of a restore whose modules can start, and what to do about the start."""
     staging = production.STATE_DIRECTORY / production.INSTALL_STAGING_DIRECTORY
     is_staged = data.name == staging.name
@@ -53,10 +51,15 @@ def advise_start(data: Path, recovery_key: Path = Path("FILE")) -> Result:
     if not is_staged:  # a production host has only one region
         missing_regions = DataDirectory(find_main_data_directory(data)).list_missing_regions()
         remarks += [Remark(f"before the start: {region.problem}", [region.next_step]) for region in missing_regions]
-    if not is_staged and (waiting := ", and ".join(copy_mark.list_waiting_work(data))):  # init asks
+    steps = []
+    if recovery_key is not None and not is_staged and find_main_data_directory(data) == data:
+        finish = format_command("restore", "--finish", "--recovery-key", recovery_key, data=data)
+        steps.append(f"then, in a second shell: {finish}")
+    elif not is_staged and (waiting := ", and ".join(copy_mark.list_waiting_work(data))):  # init asks
         command = format_command("take-over", data=find_main_data_directory(data))
         remarks.append(Remark(f"this waits in a copy: {waiting}", [f"unless this is a rehearsal, also run: {command}"]))
-    return Result(headlines=[Remark(f"restored; next: {format_start_command(data, recovery_key)}")], remarks=remarks)
+    verdict = Remark(f"restored; next: {format_start_command(data, recovery_key or Path('FILE'))}", steps)
+    return Result(headlines=[verdict], remarks=remarks)
 
 
 def _describe_lost_settings(data: Path, *, is_production: bool) -> Iterator[str]:

@@ -8,6 +8,7 @@ import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.status.drill_status import describe_secret
+from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.backup.full import create
 from keystead.backup.state.continuous_files import forget_failed_drill
 from keystead.backup.state.drill_facts import read_trials
@@ -19,7 +20,7 @@ from keystead.host.advice import format_command
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY, locate_repository
 from keystead.host.system import HostClock
 from keystead.output.formatting import format_time
-from keystead.output.result import Result
+from keystead.output.result import Remark, Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.stores.drill_log import read_drill_log, update_drill_log
 from keystead.primitives import presence
@@ -34,8 +35,14 @@ class DrillLogReport(msgspec.Struct, frozen=True):
     """When a test of the operator's own copy of the embedded object store was last recorded."""
 
 
-def change_drill_log(data: Path, declared: Sequence[str], interval_days: int | None) -> Result:
+def change_drill_log(data: Directory, declared: list[str], interval_days: int | None) -> Result:
     """Apply the changes, and return when each secret was last tried; raises OperatorError."""
+    report = call_at(data, _apply_changes, declared, interval_days)
+    verdict = f"recorded a drill with {', '.join(declared)}" if declared else "set the interval of drills"
+    return Result(report=report, changed=True, headlines=[Remark(verdict)], lines=list(_describe_log(report)))
+
+
+def _apply_changes(data: Path, declared: list[str], interval_days: int | None) -> DrillLogReport:
     state = create.verify_domain(data, create.require_installation(data).domain)
     try:
         report = asyncio.run(_change_log(data, state, declared, interval_days))
@@ -43,7 +50,7 @@ def change_drill_log(data: Path, declared: Sequence[str], interval_days: int | N
         raise UnreachableError(f"cannot use the database: {error}", f"follow {format_command('status')}") from None
     if set(declared) - {STORED_OBJECTS}:
         forget_failed_drill(data)
-    return Result(report=report, lines=list(_describe_log(report)))
+    return report
 
 
 def _describe_log(report: DrillLogReport) -> Iterator[str]:

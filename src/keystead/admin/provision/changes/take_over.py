@@ -8,10 +8,10 @@ from keystead.host.data_directory import read_host_installations
 from keystead.host.questions import require_yes
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import HostDisk
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.result import Dialog, Result
 
 
-def take_over_from_original(data: Path, *, yes: bool, as_json: bool) -> int:
+def take_over_from_original(data: Path, dialog: Dialog, *, yes: bool) -> Result:
     """Take over in all regions of a data directory; raises OperatorError and OSError."""
     require_installation(data)
     # A user who may not read the records would otherwise be told that a copy is the original.
@@ -19,23 +19,25 @@ def take_over_from_original(data: Path, *, yes: bool, as_json: bool) -> int:
     regions = read_host_installations(data)
     copies = [directory for directory in regions if copy_mark.is_known_copy(directory) or clones.is_clone(directory)]
     if copies:
-        _ask(copies, yes=yes)
+        _ask(copies, dialog, yes=yes)
     for directory in copies:
         copy_mark.take_over(directory)
-    if as_json:
-        print_json({"taken_over": [regions[directory].region for directory in copies]})
-    else:
-        print_lines("this data is the original now" if copies else "this data is the original already")
-    return ExitStatus.DONE
+    return Result(
+        report={"taken_over": [regions[directory].region for directory in copies]},
+        changed=bool(copies),
+        lines=["this data is the original now" if copies else "this data is the original already"],
+    )
 
 
-def _ask(copies: list[Path], *, yes: bool) -> None:
-    print_message(copy_mark.describe_copy(copies[0]) or clones.CLONE_REASON)
+def _ask(copies: list[Path], dialog: Dialog, *, yes: bool) -> None:
+    dialog.report_progress(copy_mark.describe_copy(copies[0]) or clones.CLONE_REASON)
     if clones.is_clone(copies[0]) and (resources := clones.list_shared_resources(copies[0])):
-        print_message(f"after taking over, this host uses {' and '.join(resources)} in the original's name")
+        dialog.report_progress(f"after taking over, this host uses {' and '.join(resources)} in the original's name")
     waiting = {work for directory in copies for work in copy_mark.list_waiting_work(directory)}
     if waiting:
-        print_message("taking over allows the following, by which a remaining original loses keys:", *sorted(waiting))
+        dialog.report_progress(
+            "taking over allows the following, by which a remaining original loses keys:", *sorted(waiting)
+        )
     require_yes(
         "Is the original permanently gone, so that this data takes its place?",
         yes=yes,

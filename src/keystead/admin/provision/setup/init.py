@@ -34,6 +34,7 @@ from keystead.host.restore_marker import require_no_unfinished_restore
 from keystead.host.setup_record import read_setup_record, write_setup_record
 from keystead.host.small_files import read_small_file
 from keystead.host.terminal import print_json, print_lines, print_message
+from keystead.output.printing import print_result
 from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
@@ -80,6 +81,7 @@ def initialize_host(
     has_pods = DEPLOYMENT_TARGETS[options.layout].has_pods
     _check_kind_of_host(options, keys)
     identities = [] if has_pods else list(map(read_recovery_key, options.recovery_keys))
+    options = take_over.ask_first(options)
 
     with production_host.lock_host(options, starts_later=not options.start) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
@@ -101,7 +103,7 @@ def initialize_host(
             production_host.remove_staging_directory(incoming)
             report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
         production_host.warn_about_unencrypted_disks(options)
-    return take_over.start_and_take_over(options, identities)
+    return print_result(take_over.start_and_take_over(options, identities))
 
 
 def _check_kind_of_host(options: HostOptions, keys: Sequence[Path]) -> None:

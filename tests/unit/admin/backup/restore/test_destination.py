@@ -12,6 +12,7 @@ import pytest
 from keystead.admin.backup.restore import destination
 from keystead.cli.app import run_cli
 from keystead.host import restore_marker, volumes
+from keystead.host.data_directory import SQLITE_FILE
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.simulators import backup_host
@@ -85,3 +86,14 @@ def test_a_host_with_an_encrypted_volume_restores_nothing_onto_its_system_disk(s
     assert f"--data {memory / 'scratch'}," in capsys.readouterr().err
     site.restore("--data", str(memory / "scratch"))
     assert run_cli([*restoring, "--dry-run"]) == ExitStatus.DONE
+
+
+def test_a_repeated_restore_keeps_a_result_that_the_target_has_outgrown(site, host):
+    site.restore("--data", "new")
+    before = Path("new", SQLITE_FILE).read_bytes()
+    assert site.restore("--data", "new")["changed"] is False
+    host.create_key()
+    host.ship()
+    site.restore("--data", "new", status=ExitStatus.REFUSED)
+    assert "an earlier restore with other keys" in site.messages
+    assert Path("new", SQLITE_FILE).read_bytes() == before

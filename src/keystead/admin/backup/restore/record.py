@@ -1,0 +1,66 @@
+"""What a restore leaves in its result, until the command that finishes it has succeeded."""
+
+import hashlib
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from keystead.admin.backup.restore import contents
+from keystead.backup.state.continuous_files import read_state_file, write_state_file
+from keystead.backup.state.plan import BackupPlan
+from keystead.backup.state.state_files import RESTORE_RECORD_FILE
+from keystead.host.data_directory import INSTALLATION_FILE, REGIONS_DIRECTORY, RUN_DIRECTORY, SQLITE_FILE
+from keystead.host.service_names import COORDINATOR_SERVICE
+from keystead.persistence.engines import sqlite
+from keystead.primitives import presence
+
+
+class RestoreRecord(msgspec.Struct, frozen=True):
+    """It can have the credentials of a bucket."""
+
+    fingerprint: str = ""
+    """Identifies the keys, users and domain of the result."""
+    lost_revocations: list[str] = []
+    backups: dict[str, BackupPlan] = {}
+    """By region, how to resume the backups under ``keystead up``."""
+
+
+def read_record(data: Path) -> RestoreRecord | None:
+    """Return the record of a restore that is not finished; raises OSError."""
+    return read_state_file(data, RESTORE_RECORD_FILE, RestoreRecord)
+
+
+def update_record(data: Path, **values: object) -> None:
+    """Create or change the record; raises OSError."""
+    write_state_file(data, RESTORE_RECORD_FILE, replace(read_record(data) or RestoreRecord(), **values))
+
+
+def remove_record(data: Path) -> None:
+    """Record that the restore is finished; raises OSError."""
+    (data / COORDINATOR_SERVICE / RESTORE_RECORD_FILE).unlink(missing_ok=True)
+
+
+def read_unused_fingerprint(data: Path) -> str | None:
+    """Return the fingerprint of a restored directory on which Keystead has never run; None for any other directory."""
+    with suppress(OSError):
+        is_unused = presence.exists(data / INSTALLATION_FILE) and not presence.exists(data / RUN_DIRECTORY)
+        if is_unused and (record := read_record(data)):
+            return record.fingerprint
+    return None
+
+
+def compute_fingerprint(restored: Path) -> str:
+    """Return a digest that two restores share if they have the same result; raises OSError, RepositoryUnavailable."""
+    digest = hashlib.sha256()
+    for region in [restored, *sorted(presence.glob(restored, f"{REGIONS_DIRECTORY}/*"))]:
+        settings = contents.read_installation_settings(region)
+        digest.update((region / INSTALLATION_FILE).read_bytes())
+        digest.update(msgspec.msgpack.encode([settings.domain_digests, settings.key_stores_digest]))
+        digest.update(msgspec.msgpack.encode(sorted(settings.users.items())))
+        if presence.exists(region / SQLITE_FILE):  # an adopted database is named in the installation's file
+            with sqlite.open_read_only(region / SQLITE_FILE) as connection:
+                for row in connection.execute("SELECT CAST(head_hash AS BLOB) FROM keys ORDER BY key_id"):
+                    digest.update(*row)
+    return digest.hexdigest()

@@ -1,0 +1,77 @@
+"""A restore under ``keystead up`` in three commands, each of which can be repeated."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from keystead.backup.state.continuous_files import read_policy
+from keystead.host.exit_status import ExitStatus
+from tests.acceptance.service import run_keystead_command, running_keystead
+from tests.twice import run_twice
+
+
+@pytest.fixture
+def key_option(tmp_path: Path) -> tuple[str, str]:
+    return "--recovery-key", str(tmp_path / "recovery.key")
+
+
+def run_in(data: Path):
+    return lambda *words: run_keystead_command(*words, "--data", str(data))
+
+
+def list_files(target: Path) -> list[Path]:
+    return sorted(target.rglob("*"))
+
+
+def test_a_rehearsal_becomes_the_original_and_passes_the_check(tmp_path, other_disk, key_option):
+    original, restored = tmp_path / "original", tmp_path / "restored"
+    run, source = run_in(restored), ("--from", str(other_disk), *key_option)
+    with running_keystead(original) as service:
+        key = service.create_client().create_key()["KeyMetadata"]["KeyId"]
+        blob = service.create_client().encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
+        run_in(original)("backup", "setup", "--to", str(other_disk), *key_option, "--keep", "3").check_returncode()
+    before = list_files(other_disk)
+
+    run_twice(run, "restore", *source)
+    assert run("restore", "--finish", *key_option, "--take-over").returncode == ExitStatus.UNREACHABLE
+    with running_keystead(restored) as service:
+        assert run("restore", "--finish", *key_option, "--yes").returncode == ExitStatus.USAGE
+        rehearsal = run("restore", "--finish", *key_option, "--json")
+        assert (rehearsal.returncode, json.loads(rehearsal.stdout)["is_rehearsal"]) == (0, True), rehearsal.stderr
+        assert list_files(other_disk) == before
+
+        run_twice(run, "restore", "--finish", *key_option, "--take-over")
+        check = run("status", "--check", "--json")
+        failed = json.loads(check.stdout)["failed_checks"]
+        assert not failed, failed
+        assert read_policy(restored).keep == 3
+        assert service.create_client().decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"
+        run_twice(run, "backup drill", *key_option)
+    repeated = run("restore", *source)
+    assert (repeated.returncode, "a restore would destroy" in repeated.stderr) == (ExitStatus.REFUSED, True)
+
+
+def test_a_pending_deletion_leaves_the_clock_to_the_operator(tmp_path, other_disk, key_option):
+    original, restored = tmp_path / "original", tmp_path / "restored"
+    run = run_in(restored)
+    with running_keystead(original) as service:
+        key = service.create_client().create_key()["KeyMetadata"]["KeyId"]
+        service.create_client().schedule_key_deletion(KeyId=key, PendingWindowInDays=7)
+        run_in(original)("principal", "put", "user/ada").check_returncode()
+        run_in(original)("backup", "setup", "--to", str(other_disk), *key_option).check_returncode()
+        run_in(original)("backup", "continuous", "--off").check_returncode()
+        run_in(original)("principal", "remove", "user/ada", "--yes").check_returncode()
+    source = ("--from", str(other_disk), *key_option, "--against", str(original), "--accept-gap")
+    run("restore", *source).check_returncode()
+
+    with running_keystead(restored):
+        run_twice(run, "take-over", "--yes")
+        for _ in range(2):
+            waiting = run("restore", "--finish", *key_option)
+            assert waiting.returncode == ExitStatus.WAITING, waiting.stderr
+            assert f"{key} is pending deletion" in waiting.stderr
+            assert "lost: the removal of arn:aws:iam::000000000000:user/ada" in waiting.stderr
+            assert f"keystead repository confirm-clock --data {restored}" in waiting.stderr
+        run("repository", "confirm-clock", "--yes").check_returncode()
+        assert "the restore is finished" in run("restore", "--finish", *key_option).stderr
