@@ -137,6 +137,7 @@ CHART = (
     Step("backup recipient add --recovery-key second.key", *_NO_BACKUP_CONTAINER),
     Step("backup recipient remove nobody", *_NO_BACKUP_CONTAINER),
     Step("backup recipient replace --recovery-key recovery.key", *_NO_BACKUP_CONTAINER),
+    Step("restore --finish --recovery-key recovery.key", "the restore is finished"),
     Step("backup drill --recovery-key recovery.key"),
     Step("backup drill --interval-days 0", "the recovery key"),
     Step(

@@ -41,7 +41,7 @@ def _bucket(cluster: Cluster) -> Iterator[None]:
 
 def read_commands(heading: str, page: str = pages.KUBERNETES) -> list[str]:
     commands = [line.replace("BUCKET", "kept") for line in pages.read_commands(page, heading)]
-    return [re.sub(r"(host admit|confirm-clock).*", r"\g<0> --yes", line) for line in commands]
+    return [re.sub(r"(host admit|confirm-clock).*", r"\g<0> --yes", pages.agree_to_finish(line)) for line in commands]
 
 
 def install(cluster: Cluster, tag: str, *preparing: str) -> None:

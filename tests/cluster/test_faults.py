@@ -124,7 +124,7 @@ def lose_database(cluster: Cluster) -> None:
     save, stop, *restoring = read_commands("Restore only the database")
     cluster.type(save, stop)
     cluster.database.reset_database("keystead")
-    *finishing, _backup, _drill, _check = read_commands("Finish the restore")
+    *finishing, _check = map(pages.agree_to_finish, read_commands("Finish the restore"))
     print(cluster.type("exec 2>&1", *restoring, *finishing))  # noqa: T201 - shown if the test fails
     wait_for_passed_check(cluster)
     assert decrypt(cluster) == PLAINTEXT

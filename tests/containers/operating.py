@@ -3,7 +3,6 @@
 import json
 import resource
 from collections.abc import Iterable
-from itertools import dropwhile
 from pathlib import Path
 
 from tests.acceptance.probes import wait_until
@@ -45,13 +44,6 @@ def read_commands(heading: str, page: str = PAGE) -> list[str]:
     """Return the commands of a section, with the options by which a script answers their questions."""
     script = "\n".join(pages.read_commands(page, heading)).replace("confirm-clock", "confirm-clock --yes")
     return script.replace("keystead init ", "keystead init --take-over ").splitlines()
-
-
-def read_last_steps_with_recovery_member() -> list[str]:
-    """Return the steps that end each restore, as a restore with a recovery member changes them."""
-    addition = pages.find_inline_code(PAGE, "Restore with a recovery member", "--medium")
-    commands = dropwhile(lambda command: "confirm-clock" not in command, read_commands("Restore a backup"))
-    return [f"{command} {addition}" if "backup drill" in command else command for command in commands]
 
 
 def type_section(engine: Engine, page: str, heading: str) -> str:

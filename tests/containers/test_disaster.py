@@ -100,8 +100,8 @@ def test_a_start_after_a_restore_is_a_rehearsal_until_its_advice_is_followed(eng
     elsewhere = ("ln -sf $PWD/keystead ~/disks/keystead", "key=$PWD/recovery.key", "cd ~/disks/srv")
     restoring = "../keystead restore --from /media/backup --recovery-key $key --data /var/lib/keystead/incoming"
     printed = engine.type(CD_COMMAND, *elsewhere, f"{restoring} 2>&1")
-    setting_up, starting = printed.rpartition("restored; next: ")[2].splitlines()[0].split("; ")
-    rehearsing = engine.attempt(CD_COMMAND, *elsewhere, f"{setting_up} 2>&1", f"{starting} --wait")
+    starting = printed.rpartition("restored; next: ")[2].splitlines()[0]
+    rehearsing = engine.attempt(CD_COMMAND, *elsewhere, f"{starting} 2>&1")
     assert decrypt(engine) == old
     assert len(engine.type("ls /mnt/backup | grep -v lost").split()) == 1
     engine.type(CD_COMMAND, *elsewhere, rehearsing.stdout.rpartition("rehearsal, run: ")[2].splitlines()[0])
@@ -130,7 +130,7 @@ def test_a_bucket_gets_the_backups_once_the_network_is_allowed(engine: Engine, t
         restoring, setting_up = pages.find_commands(PAGE, "Restore a backup", "incoming", "keystead init")
         restoring = pages.substitute(restoring, {"--from /mnt/backup": source})
         follow_refusal(engine, restoring)
-        engine.type(CD_COMMAND, restoring, f"{setting_up} --take-over", "docker compose up --detach --wait")
+        engine.type(CD_COMMAND, restoring, f"{setting_up} --take-over")
         assert "proved" in engine.type(CD_COMMAND, "keystead backup now")
         assert decrypt(engine) == old
 

@@ -15,7 +15,6 @@ from tests.containers.operating import (
     PAGE,
     encrypt,
     read_commands,
-    read_last_steps_with_recovery_member,
     set_up_backups,
     start,
 )
@@ -66,7 +65,6 @@ def replace_modules(operator: Operator) -> None:
     operator.type("echo six words that dice have chosen > passphrase")
     operator.type_with_new_files(*read_commands("Make a recovery member"))
     operator.type_with_new_files(*read_commands("Restore with a recovery member"))
-    operator.type_with_new_files(*read_last_steps_with_recovery_member())
 
 
 def replace_service_keys(operator: Operator) -> None:

@@ -25,7 +25,6 @@ from tests.containers.operating import (
     fit_memory_limit,
     mount_disks,
     read_commands,
-    read_last_steps_with_recovery_member,
     require_only_guarded_secrets,
     set_up_backups,
     start,
@@ -98,7 +97,7 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     engine.type(CD_COMMAND, *pages.read_upgrade_commands("With Compose"))
     assert decrypt(engine) == old
     assert "proved" in set_up_backups(engine)
-    assert "the clock is confirmed" in type_section(engine, PAGE, "Restore a backup")
+    assert "its clock is confirmed" in engine.type(CD_COMMAND, "exec 2>&1", *read_commands("Restore a backup"))
     lose_new_key(engine)
     assert "no changes are missing" in type_section(engine, "recover-lost-changes.md", "With Compose")
     assert decrypt(engine) == old
@@ -106,7 +105,6 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     engine.type(CD_COMMAND, f"echo {PASSPHRASE} > passphrase", "cp operator/operator_key .")
     type_section(engine, PAGE, "Make a recovery member")
     type_section(engine, PAGE, "Restore with a recovery member")
-    engine.type(CD_COMMAND, *read_last_steps_with_recovery_member())
     assert decrypt(engine) == old
     engine.type(CD_COMMAND, "keystead audit verify")
     assert "keys can be used" in engine.type(CD_COMMAND, "keystead status")

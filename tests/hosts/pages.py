@@ -83,6 +83,11 @@ def read_upgrade_script() -> str:
     return "\n".join([backup, *read_upgrade_commands("Under systemd")])
 
 
+def agree_to_finish(command: str) -> str:
+    """Let ``restore --finish`` take over, and leave the clock to the next command of its page."""
+    return f"({command} --take-over || test $? = 6)" if "restore --finish" in command else command
+
+
 def read_restore_script() -> str:
     """Return the commands that restore a production host from a directory, with the option that agrees for scripts."""
     heading = "Restore a production host"

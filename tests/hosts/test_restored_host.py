@@ -67,7 +67,7 @@ def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site
 
     host.run("umount /mnt")
     host.run(re.findall(r"rehearsal, run: (.*\S)", asked.stdout)[0])
-    host.run("keystead backup drill --recovery-key recovery.key")
+    assert "no drill" not in host.try_run("keystead status --check").stdout
     wait_for_archived_file(host)
 
     (removing,) = re.findall(r"on your computer: (.*\S)", asked.stdout)
@@ -94,8 +94,6 @@ def test_a_surviving_database_is_adopted_with_a_key_that_no_backup_has(site: Sit
 
     restore, start = pages.read_commands("restore.md", "Restore with a surviving database")
     assert "keys that only it has: 1" in site.type_command(host, restore)
-    site.type_command(host, start)
+    assert "the restore is finished" in site.type_command(host, f"{start} 2>&1")
     site.add_serving_host(host)
     unshipped.require_decrypted()
-    confirm, drill = pages.find_commands("restore.md", "Finish the restore", "confirm-clock", "drill")
-    host.run(f"{confirm} --yes\n{drill}")

@@ -134,5 +134,5 @@ class KubernetesLayout:
 
     def _restore(self, heading: str) -> None:
         restore, *others = read_commands(heading)
-        (confirm,) = pages.find_commands(pages.KUBERNETES, "Finish the restore", "confirm-clock")
-        self._cluster.type(restore, _CREATE_ARCHIVE_SECRET, *others, f"{confirm} --yes")
+        finish, confirm = pages.find_commands(pages.KUBERNETES, "Finish the restore", "--finish", "confirm-clock")
+        self._cluster.type(restore, _CREATE_ARCHIVE_SECRET, *others, pages.agree_to_finish(finish), f"{confirm} --yes")

@@ -52,13 +52,14 @@ class SystemdLayout:
             self._cut_off_hosts.pop().lose_power()
         host = self._create_host("host-e" if "host-a" in self._site.machines else "host-a")
         self._laptop.copy("recovery.key", host)
-        printed = self._site.type_command(host, pages.read_restore_script())
+        printed = self._site.type_command(host, f"{pages.read_restore_script()} || test $? = 6")
         host.run("rm recovery.key")
         self._finish_setup(host)
         for burned in re.findall(r"keystead host remove .* --lost ([\w -]+)", printed):
             self._approve("remove", "--lost", burned)
-        (confirm,) = pages.find_commands("restore.md", "Finish the restore", "confirm-clock")
-        host.run(f"{confirm} --yes")
+        if "must confirm this host's clock" in printed:
+            (confirm,) = pages.find_commands("restore.md", "Finish the restore", "confirm-clock")
+            host.run(f"{confirm} --yes")
 
     def grow(self) -> None:
         self._hosts[0].run("keystead host grow --name host-a --address host-a.example:7601")

@@ -9,6 +9,7 @@ from random import Random  # noqa: TID251 - seeded
 
 from botocore.exceptions import ReadTimeoutError
 
+from keystead.host.exit_status import ExitStatus
 from keystead.host.service_names import read_module_list
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
@@ -236,6 +237,10 @@ class History:
         """Continue on a restored host."""
         command = self.operator.format_restore_command(self.host.read_status(), self.operator.create_host().data)
         self.operator.follow(command)
+        if "--recovery-key" in command:
+            finish = f"keystead restore --finish --take-over --recovery-key {self.operator.recovery_key}"
+            finished = self.host.enter(finish, check=False)
+            assert finished.returncode in {ExitStatus.DONE, ExitStatus.WAITING}, finished.stderr
         self.finish_restore()
 
     def finish_restore(self) -> None:

@@ -45,6 +45,7 @@ class Operator:
                 agreed = re.sub(
                     "confirm-clock|accept-loss|backup setup(?= --to backups .*restored)", r"\g<0> --yes", command
                 )
+                agreed = agreed.replace("restore --finish", "restore --finish --take-over")
                 lines += run_in_one_shell([agreed], self.folder)[0]
         return "\n".join(lines)
 
@@ -115,7 +116,8 @@ def copy_database(source: Path, target: Path) -> None:
 def test_a_data_directory_is_restored(operator: Operator) -> None:
     operator.start()
     lose_data_directory(operator)
-    printed = operator.type(*pages.read_commands("restore.md", "Restore a data directory"))
+    (check,) = pages.find_commands("restore.md", "Finish the restore", "status")
+    printed = operator.type(*pages.read_commands("restore.md", "Restore a data directory"), f"{check} --data restored")
     assert "proved: " in printed
     assert "check passed" in printed
     operator.require_decrypted("restored")

@@ -144,7 +144,7 @@ def _list_next_commands(
     else:
         yield install
         yield format_command("host", "admit", "--key", "FILE")
-    yield format_command("backup", "drill", "--recovery-key", destination.recovery_key)
+    yield format_command("restore", "--finish", "--recovery-key", destination.recovery_key)
     yield format_command("status", "--check")
 
 
