@@ -51,7 +51,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
     If ``data`` has the same result already, and Keystead has never run on it, it stays as it is.
     """
     try:
-        if record.read_unused_fingerprint(data) is None:
+        if not record.is_unused_result(data):
             _require_empty(data)
         _require_encrypted_place(data)
         data.parent.mkdir(parents=True, exist_ok=True)
@@ -64,10 +64,9 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             yield restored
             _require_named_region(restored, data)
             _mark_as_restored(restored)
-            fingerprint = record.compute_fingerprint(restored)
-            if fingerprint == record.read_unused_fingerprint(data):
+            if record.has_same_result(data, restored):
                 return
-            record.update_record(restored, fingerprint=fingerprint)
+            record.update_record(restored)
             for path in [*presence.walk(restored), restored]:
                 sync_with_parent(path)
             _require_empty(data)  # again, because another restore may have finished first
@@ -125,7 +124,7 @@ def _require_empty(data: Path) -> None:
     ignored = (SCRATCH_PREFIX, restore_marker.MARKER_FILE, presence.LOST_AND_FOUND_DIRECTORY)
     if not presence.is_dir(data) or not all(path.name.startswith(ignored) for path in data.iterdir()):
         problem = f"{data} is not empty"
-        if record.read_unused_fingerprint(data) is not None:
+        if record.is_unused_result(data):
             problem += ": it has an earlier restore with other keys, users or options"
         elif presence.is_dir(data) and presence.exists(data / INSTALLATION_FILE):
             problem += ": it has an installation, whose later changes a restore would destroy"

@@ -11,6 +11,7 @@ from keystead.admin.backup.restore import contents
 from keystead.backup.state.continuous_files import read_state_file, write_state_file
 from keystead.backup.state.plan import BackupPlan
 from keystead.backup.state.state_files import RESTORE_RECORD_FILE
+from keystead.errors import RepositoryUnavailable
 from keystead.host.data_directory import INSTALLATION_FILE, REGIONS_DIRECTORY, RUN_DIRECTORY, SQLITE_FILE
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.persistence.engines import sqlite
@@ -20,8 +21,6 @@ from keystead.primitives import presence
 class RestoreRecord(msgspec.Struct, frozen=True):
     """It can have the credentials of a bucket."""
 
-    fingerprint: str = ""
-    """Identifies the keys, users and domain of the result."""
     lost_revocations: list[str] = []
     backups: dict[str, BackupPlan] = {}
     """By region, how to resume the backups under ``keystead up``."""
@@ -42,17 +41,22 @@ def remove_record(data: Path) -> None:
     (data / COORDINATOR_SERVICE / RESTORE_RECORD_FILE).unlink(missing_ok=True)
 
 
-def read_unused_fingerprint(data: Path) -> str | None:
-    """Return the fingerprint of a restored directory on which Keystead has never run; None for any other directory."""
+def is_unused_result(data: Path) -> bool:
+    """Return whether a directory was restored, and Keystead has never run on it."""
     with suppress(OSError):
         is_unused = presence.exists(data / INSTALLATION_FILE) and not presence.exists(data / RUN_DIRECTORY)
-        if is_unused and (record := read_record(data)):
-            return record.fingerprint
-    return None
+        return is_unused and read_record(data) is not None
+    return False
 
 
-def compute_fingerprint(restored: Path) -> str:
-    """Return a digest that two restores share if they have the same result; raises OSError, RepositoryUnavailable."""
+def has_same_result(data: Path, restored: Path) -> bool:
+    """Return whether a directory is an unused result with the keys, users and domain of a new one."""
+    with suppress(OSError, RepositoryUnavailable):
+        return is_unused_result(data) and _compute_fingerprint(data) == _compute_fingerprint(restored)
+    return False
+
+
+def _compute_fingerprint(restored: Path) -> str:
     digest = hashlib.sha256()
     for region in [restored, *sorted(presence.glob(restored, f"{REGIONS_DIRECTORY}/*"))]:
         settings = contents.read_installation_settings(region)

@@ -60,7 +60,9 @@ def test_a_directory_that_cannot_be_replaced_is_filled(site):
     Path("volume/lost+found").mkdir(parents=True)
     Path("new").symlink_to("volume")
     inode = Path("volume").stat().st_ino
-    site.restore_host("new").set_up()
+    restored = site.restore_host("new")
+    restored.set_up()
+    restored.create_key()
     assert (Path("new").stat().st_ino, Path("new").stat().st_mode & 0o777) == (inode, 0o700)
     assert [*Path("volume").glob(".*"), *Path().rglob("*unfinished")] == [Path("volume/.gitignore")]
     assert Path("volume/.gitignore").read_text() == "*\n"
