@@ -128,7 +128,7 @@ def open_records(
             return ProofOutput(str(refusal))
         except Refusal:
             output.unreadable.append(key_id)
-        vault.discard_cached_plaintext_keys()
+        vault.clear_caches()  # no key is read again
     return output
 
 
