@@ -60,8 +60,7 @@ def test_a_pending_deletion_leaves_the_clock_to_the_operator(tmp_path, other_dis
         service.create_client().schedule_key_deletion(KeyId=key, PendingWindowInDays=7)
         run_in(original)("principal", "put", "user/ada").check_returncode()
         run_in(original)("backup", "setup", "--to", str(other_disk), *key_option).check_returncode()
-        run_in(original)("backup", "continuous", "--off").check_returncode()
-        run_in(original)("principal", "remove", "user/ada").check_returncode()
+    run_in(original)("principal", "remove", "user/ada").check_returncode()
     source = ("--from", str(other_disk), *key_option, "--against", str(original), "--accept-gap")
     run("restore", *source).check_returncode()
 
