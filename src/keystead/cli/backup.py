@@ -3,19 +3,19 @@
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NoReturn
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
 from msgspec.structs import replace
 
-from keystead.cli.options import RARE_OPTIONS, DataOption, JsonOption, NewDataOption, resolve_data_directory
+from keystead.cli.options import RARE_OPTIONS, DataOption, NewDataOption, resolve_data_directory
 from keystead.cli.recovery import PassphraseFileOption
 from keystead.errors import UsageError
 from keystead.host.advice import format_command
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import is_output_a_terminal
-from keystead.output.printing import TerminalDialog, print_result
+from keystead.output.printing import TerminalDialog
 from keystead.output.result import Result
 from keystead.primitives import presence
 
@@ -634,11 +634,6 @@ def _parse_survivor(
     if any(conflicting):
         raise UsageError("an adopted database keeps all its changes", "omit --until, --changes-from and --against")
     return Survivor(urls, password, is_confirmed)
-
-
-def _finish(result: Result, *, as_json: bool) -> NoReturn:
-    # A command that ends before it has a report prints no JSON.
-    raise typer.Exit(print_result(result, as_json=as_json and result.report is not None))
 
 
 def _get_cluster() -> Cluster | None:
