@@ -185,9 +185,9 @@ The following files are read only at startup. Restart the service after you chan
 | `backing`, and the files that it names | They apply to open sessions with HSMs and proxies. |
 | Every other field of a configuration | They define sockets, databases and limits, which are set up at startup. |
 
-To change the options of `keystead up`, restart it. `keystead up` then rewrites the configuration files, but preserves
-your settings in fields for which it has no option, such as `notify`, `rotation_age` and a region's `standby_seconds`. A
-service that is killed restarts with the current files.
+`keystead up` keeps its options in `keystead.toml` in its data directory, except `--dev` and a port of 0. To turn
+something off, edit that file. A start applies it, or uses the last settings that worked if the edit does not.
+`keystead host apply` applies it while `keystead up` runs, except addresses, TLS, and the services with a port for clients.
 
 Each service opens its log in `logs/` at startup and appends to it. To rotate a log, copy it and then truncate it.
 """  # noqa: E501 - rows of tables
@@ -311,7 +311,7 @@ def _format_default(value: ast.expr) -> str:
 
 def _format_type(annotation: ast.expr) -> str:
     """Return the type of a field, without the mark for ``keystead up``, followed by its limits in words."""
-    text = re.sub(r"^SetByUp\[(.*)\]$", r"\1", ast.unparse(annotation))
+    text = ast.unparse(annotation)
     plain = re.sub(r"Annotated\[(.*), msgspec.Meta\(.*\)\]", r"\1", text)
     limits = [
         _LIMIT_PHRASES[node.arg].format(ast.unparse(node.value))

@@ -19,7 +19,7 @@ from keystead.host.terminal import ExitStatus
 from tests.acceptance.downtime import wait_for_service_process
 from tests.acceptance.kmip_setup import KMIP_OPTIONS
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import Service, read_status_json, run_keystead_command, running_keystead
+from tests.acceptance.service import Service, change_settings, read_status_json, run_keystead_command, running_keystead
 from tests.acceptance.service_processes import find_free_port
 from tests.simulators.soft_hsm import LIBRARY, PASSWORD, make_tokens
 
@@ -202,5 +202,6 @@ def test_a_service_that_a_later_start_omits_is_not_missing(tmp_path: Path) -> No
         record = list_run_records(service.data)["events"]
         shutil.copy(record, tmp_path / "record")
     shutil.copy(tmp_path / "record", record)
+    change_settings(tmp_path / "data", events=False)
     with running_keystead(tmp_path / "data") as service:
         wait_until(lambda: not list_causes(service))

@@ -19,7 +19,7 @@ from tests.acceptance.kmip_probes import (
 )
 from tests.acceptance.kmip_setup import KMIP_OPTIONS, add_client
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import read_status_json, run_keystead_command, running_keystead
+from tests.acceptance.service import change_settings, read_status_json, run_keystead_command, running_keystead
 from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("kmip")]
@@ -128,6 +128,7 @@ def test_the_operator_learns_what_stops_a_client_and_other_clients_keep_working(
         assert run_keystead_command(*refusal.stderr.partition("first run: keystead ")[2].split()).returncode == 0
         assert "objects of the name nas (1)" in run(*adding)
         assert "objects" not in run("kmip", "add-client", "other", "-o", str(tmp_path / "other"))
+    change_settings(data, kmip=None)
     with running_keystead(data):
         assert "start keystead up with --kmip" in read_warnings()
 

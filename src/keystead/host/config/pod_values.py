@@ -1,21 +1,23 @@
-"""Decides the configuration of one pod from the chart's values and from the files that ``keystead init`` wrote.
+"""Turns the chart's values into the settings of one pod, and generates its configuration from them.
 
-Those *initial* files are the defaults. Fields that say where other services are come from the values at every start,
-so that an installation of any age can change its pods and services.
+The *initial* files, which ``keystead init`` wrote and nothing updates, become overrides below those of the values.
+Fields that say where other services are come from the values at every start, so that an installation of any age
+can change its pods and services.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from keystead.errors import NotFoundError, UsageError
 from keystead.host import service_names
 from keystead.host.config import pods, production, schema, toml_io
 from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.module_schema import ModuleConfiguration
+from keystead.host.config.overrides import apply_overrides
 from keystead.host.data_directory import INSTALLATION_FILE, Installation
 from keystead.host.listener import ALL_ADDRESSES
 
@@ -29,6 +31,7 @@ _DERIVED_FIELDS: Final = frozenset(
     }
 )
 _DATABASE_FIELDS: Final = frozenset({"repository", "register"})
+_CONFIG_ADVICE: Final = "correct the value config of this service; docs/reference/configuration.md lists the fields"
 
 
 class FetcherValues(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -62,13 +65,16 @@ def configure_pod(service: str, values: PodValues, initial: Mapping[str, bytes])
     """Return the files of the pod of ``service``, by their names without ``.toml``; raises OperatorError."""
     settings = _choose_settings(service, values, initial)
     derived = pods.build_configurations(settings, pods.AUTHENTICATION_SERVICES[: values.authentication_replicas])
-    derived_fields = _DERIVED_FIELDS | _DATABASE_FIELDS if values.database_url else _DERIVED_FIELDS
     sources = {MAIN_CONFIGURATION_NAME: service, service_names.HOST_LINK_SERVICE: f"{service}.link"}
     sources |= {name: name for name in _list_sidecars(service) if name in derived}
     files: dict[str, Any] = {}
     for name, source in sources.items():
-        inherited = _inherit_initial_file(source, derived[source], initial, derived_fields)
-        files[name] = _set_fields(source, _apply_values(inherited, service, values), values.config.get(name, {}))
+        fields = _choose_overrides(source, type(derived[source]), values, values.config.get(name, {}), initial)
+        try:
+            files[name] = apply_overrides(source, derived[source], replace(settings, overrides={source: fields}))
+        except UsageError as error:
+            problem = error.problem.removeprefix(f"in [overrides.{source}], ")
+            raise UsageError(f"in the configuration of {source}, {problem}", _CONFIG_ADVICE) from None
 
     monitored = {name: configuration.monitoring for name, configuration in files.items()}
     if values.metrics:
@@ -123,6 +129,7 @@ def _choose_settings(service: str, values: PodValues, initial: Mapping[str, byte
         f"={production.STATE_DIRECTORY / service_names.FRONT_END_SERVICE}/",
         f"={production.STATE_DIRECTORY / pods.get_canonical_service_name(service)}/",
     )
+    added_quotas = {} if _find_initial_file(service, initial) else front_end.request_quotas
     return production.ProductionSettings(
         domain=region.domain,
         region=region.region,
@@ -130,7 +137,8 @@ def _choose_settings(service: str, values: PodValues, initial: Mapping[str, byte
         database=values.database_url or initial_url,
         has_database_credentials=bool(values.database_url),  # the initial URL names its password file already
         most_keys=front_end.most_keys,
-        request_quotas=tuple(f"{name}={rate}" for name, rate in front_end.request_quotas.items()),
+        request_quotas=tuple(f"{name}={rate}" for name, rate in added_quotas.items()),
+        trusted_proxies=values.trusted_proxies,
         audit_archives=_choose_archives(values.archives, initial),
         events=values.events,
         issuer_hosts=_choose_issuer_hosts(values.fetcher, initial),
@@ -161,61 +169,33 @@ def _choose_issuer_hosts(fetcher: FetcherValues | None, initial: Mapping[str, by
     return tuple(dict.fromkeys((*hosts, *fetcher.token_files)))
 
 
-def _inherit_initial_file[Configuration: msgspec.Struct](
-    name: str, derived: Configuration, initial: Mapping[str, bytes], derived_fields: Collection[str]
-) -> Configuration:
-    """Keep the options of ``keystead init`` and later edits. An added pod takes those of its workload's first pod."""
+def _find_initial_file(name: str, initial: Mapping[str, bytes]) -> str | None:
+    """Return the name of a configuration's initial file. An added pod takes that of its workload's first pod."""
     first = pods.get_canonical_service_name(name)
     if service_names.is_security_module_name(name):
         first = service_names.DEFAULT_MODULE_NAMES[0]
-    for source in (name, first):
-        if f"{source}.toml" in initial:
-            return _merge(_decode(initial, source, type(derived)), derived, derived_fields)
-    return derived
+    return next((source for source in (name, first) if f"{source}.toml" in initial), None)
 
 
-def _merge[Configuration: msgspec.Struct](
-    initial: Configuration, derived: Configuration, derived_fields: Collection[str]
-) -> Configuration:
-    fields = asdict(derived)
-    changes = {name: value for name, value in fields.items() if name in derived_fields}
-    if "regions" in fields:
-        first, *others = asdict(initial)["regions"]
-        changes["regions"] = [_merge(first, fields["regions"][0], derived_fields), *others]
-    return replace(initial, **changes)
-
-
-def _apply_values(configuration: msgspec.Struct, service: str, values: PodValues) -> msgspec.Struct:
-    match configuration:
-        case ModuleConfiguration():
-            return replace(configuration, name=service)
-        case schema.AuditConfiguration():
-            return replace(configuration, signing_key=str(pods.ARCHIVER_KEY_FILE), group_may_connect=True)
-        case schema.IssuerKeyFetcherConfiguration() if values.fetcher:
-            return replace(
-                configuration, bearer_token_files=configuration.bearer_token_files | values.fetcher.token_files
-            )
-        case _ if values.trusted_proxies and hasattr(configuration, "trusted_proxies"):
-            return replace(configuration, trusted_proxies=[*values.trusted_proxies])
-        case _:
-            return configuration
-
-
-def _set_fields[Configuration: msgspec.Struct](
-    name: str, configuration: Configuration, fields: Mapping[str, Any]
-) -> Configuration:
-    advice = "correct the value config of this service; docs/reference/configuration.md lists the fields"
-    if reserved := fields.keys() & {*_DERIVED_FIELDS, *_DATABASE_FIELDS, "regions", "domain"}:
-        raise UsageError(f"the chart itself sets {', '.join(sorted(reserved))} for {name}", advice)
-    inherited = msgspec.to_builtins(configuration)
-    combined = {**inherited, **fields}
-    if isinstance(quotas := fields.get("request_quotas"), dict):  # raising one quota must not reset the others
-        combined["request_quotas"] = inherited.get("request_quotas", {}) | quotas
-    try:
-        # Not strict, because "helm --set" passes 0.5 and inf as strings.
-        return msgspec.convert(combined, type(configuration), strict=False)
-    except msgspec.ValidationError as error:
-        raise UsageError(f"the configuration of {name} is invalid: {error}", advice) from None
+def _choose_overrides(
+    source: str, kind: type[msgspec.Struct], values: PodValues, chosen: Mapping[str, Any], initial: Mapping[str, bytes]
+) -> dict[str, Any]:
+    """Return the fields of the initial file that no value replaces, and on top those that the operator has chosen."""
+    if reserved := chosen.keys() & {*_DERIVED_FIELDS, *_DATABASE_FIELDS, "regions", "domain"}:
+        raise UsageError(f"the chart itself sets {', '.join(sorted(reserved))} for {source}", _CONFIG_ADVICE)
+    replaced = _DERIVED_FIELDS | (_DATABASE_FIELDS if values.database_url else set())
+    replaced |= {"trusted_proxies"} if values.trusted_proxies else set()
+    replaced |= {"name"} if kind is ModuleConfiguration else set()
+    file = _find_initial_file(source, initial)
+    fields = {} if file is None else toml_io.read_fields(_decode(initial, file, kind))
+    fields = {name: value for name, value in fields.items() if name not in replaced}
+    if kind is schema.AuditConfiguration:
+        fields |= {"signing_key": str(pods.ARCHIVER_KEY_FILE), "group_may_connect": True}
+    if kind is schema.IssuerKeyFetcherConfiguration and values.fetcher:
+        fields["bearer_token_files"] = fields.get("bearer_token_files", {}) | values.fetcher.token_files
+    if isinstance(quotas := chosen.get("request_quotas"), dict):  # raising one quota must not reset the others
+        return {**fields, **chosen, "request_quotas": fields.get("request_quotas", {}) | quotas}
+    return {**fields, **chosen}
 
 
 def _decode[Configuration: msgspec.Struct](
