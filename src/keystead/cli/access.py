@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from keystead.cli.completion import complete_key_name
 from keystead.cli.options import RARE_OPTIONS, DataOption, RegionOption, is_data_option_typed
 from keystead.errors import UsageError
 from keystead.host.arguments import parse_unique_pairs
@@ -38,7 +39,11 @@ NameArgument = Annotated[str, typer.Argument(help="user/NAME, role/NAME, or an A
 KeysOption = Annotated[
     list[str] | None,
     typer.Option(
-        "--key", "-k", metavar="KEY", help="Name, ID or ARN of a key, or a prefix such as 'tenant/*'. Can be repeated."
+        "--key",
+        "-k",
+        metavar="KEY",
+        help="Name, ID or ARN of a key, or a prefix such as 'tenant/*'. Can be repeated.",
+        autocompletion=complete_key_name,
     ),
 ]
 ContextOption = Annotated[
@@ -220,7 +225,12 @@ def revoke(  # noqa: PLR0913, options of a command
 
 @app.command()
 def who(
-    key: Annotated[str, typer.Argument(help="Name, ID or ARN of the key, or a prefix such as 'tenant/*'.")],
+    key: Annotated[
+        str,
+        typer.Argument(
+            help="Name, ID or ARN of the key, or a prefix such as 'tenant/*'.", autocompletion=complete_key_name
+        ),
+    ],
     *,
     read_as: ReadAsOption = None,
     region: RegionOption = None,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from keystead.cli.completion import complete_key_name
 from keystead.cli.options import (
     DEFAULT_REQUEST_LIFETIME,
     DataOption,
@@ -391,7 +392,12 @@ def abandon_pending_change(
 @app.command("discard-damaged")
 def discard_damaged_key_data(
     context: typer.Context,
-    keys: Annotated[list[str], typer.Argument(help="Names, IDs or ARNs of the customer keys with damaged records.")],
+    keys: Annotated[
+        list[str],
+        typer.Argument(
+            help="Names, IDs or ARNs of the customer keys with damaged records.", autocompletion=complete_key_name
+        ),
+    ],
 ) -> None:
     """Discard damaged parts of customer keys to unblock a domain key rotation. The request shows what will be lost."""
     from keystead.admin.domain.changes import build_change_to_discard_damaged_data

@@ -6,6 +6,7 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli.access import CaBundleOption, ReadAsOption
+from keystead.cli.completion import complete_key_name
 from keystead.cli.options import RegionOption, resolve_data_directory
 from keystead.host.arguments import parse_pairs, parse_unique_pairs
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
@@ -40,6 +41,7 @@ def explain(  # noqa: PLR0913, options of a command
         str,
         typer.Option(
             help="Name, ID or ARN of the key. With a file, a name or ID needs --data.",
+            autocompletion=complete_key_name,
             show_default="with a file, a key in account 000000000000",
         ),
     ] = PLACEHOLDER_KEY_ARN,

@@ -7,6 +7,7 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli import issuer
+from keystead.cli.completion import complete_key_name
 from keystead.cli.options import DataOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.output.result import Result
@@ -63,6 +64,7 @@ def put(  # noqa: PLR0913, options of a command
         typer.Option(
             metavar="KEY",
             help="Key (name, ID or ARN) for requests that specify none. For root, it applies to the whole account.",
+            autocompletion=complete_key_name,
         ),
     ] = "",
     trust: Annotated[
@@ -117,7 +119,12 @@ def update(  # noqa: PLR0913, options of a command
         list[str] | None, typer.Option(metavar="KEY", help="A tag to remove. Can be repeated.")
     ] = None,
     default_key: Annotated[
-        str | None, typer.Option(metavar="KEY", help="Key (name, ID or ARN) for requests that specify none.")
+        str | None,
+        typer.Option(
+            metavar="KEY",
+            help="Key (name, ID or ARN) for requests that specify none.",
+            autocompletion=complete_key_name,
+        ),
     ] = None,
     trust: Annotated[Path | None, typer.Option(help="File with a role's trust policy (JSON).")] = None,
     longest: Annotated[

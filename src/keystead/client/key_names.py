@@ -104,8 +104,8 @@ def build_missing_key_error(problem: str, kind: type[OperatorError] = NotFoundEr
     shredded = format_command("audit", "show", "--operation", "Keystead.ShredKey")
     return kind(
         f"{problem}; it may already be shredded or deleted, which removes its names",
-        f"to find out, look for its ID on the host: {shredded}",
-        details=(f"otherwise, check the name and --region: {format_command('key', 'list')} shows the keys",),
+        f"to see the IDs of the shredded keys, run on the host: {shredded}",
+        details=(f"check the name and --region: {format_command('key', 'list')} shows the keys",),
     )
 
 

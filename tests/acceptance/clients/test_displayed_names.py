@@ -35,7 +35,7 @@ def name() -> str:
 
 
 def test_a_key_is_found_by_its_name_alias_id_and_arn(run, name: str, tmp_path: Path) -> None:
-    arn = run(f"key create {name}").strip()
+    arn = run(f"key create {name}").split()[0]
     statement = {"Effect": "Allow", "Principal": "*", "Action": "kms:Decrypt", "Resource": arn}
     (tmp_path / "policy").write_text(json.dumps({"Version": "2012-10-17", "Statement": statement}))
     for key in (name, f"alias/{name}", arn.rpartition("/")[2], arn):
@@ -46,7 +46,7 @@ def test_a_key_is_found_by_its_name_alias_id_and_arn(run, name: str, tmp_path: P
 
 
 def test_shredding_and_an_early_receipt_name_the_next_command(run, name: str) -> None:
-    arn = run(f"key create {name}").strip()
+    arn = run(f"key create {name}").split()[0]
     key_id = arn.rpartition("/")[2]
     assert f"key {key_id}, which is not shredded" in run(f"shred receipt {name}", ExitStatus.REFUSED)
     run(f"key allow {name} shred")

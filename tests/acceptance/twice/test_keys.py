@@ -237,7 +237,7 @@ def test_the_shell_completes_names_but_never_signs_in(say, service, name, monkey
 
     say(f"key create {name}")
     start = name[:-1]
-    assert complete(f"key show {start}") == [name]
+    assert complete(f"key show {start}") == complete(f"access who --data {service.data} {start}") == [name]
     Path("config").write_text(f"[profile sso]\nendpoint_url = {service.endpoint}\ncredential_process = touch asked\n")
     monkeypatch.setenv("AWS_CONFIG_FILE", "config")
     assert complete(f"encrypt --profile sso --key {start}") == []
