@@ -7,9 +7,9 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.admin.backup.settings.applied import back_up_settings
 from keystead.admin.provision import up, up_options
 from keystead.admin.provision.upgrade.settings_migration import needs_migration
-from keystead.backup.state.continuous_files import request_full_backup
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.advice import format_command
 from keystead.host.config import applied, supervised
@@ -32,7 +32,13 @@ class ApplyReport(msgspec.Struct, frozen=True):
 
 
 def apply_settings(data: Path, dialog: Dialog, *, dry_run: bool = False, yes: bool = False) -> Result:
-    """Check the settings file, and have the running services follow it; raises OperatorError."""
+    """Check the settings file, have the running services follow it, and back it up; raises OperatorError."""
+    result = _apply_file(data, dialog, dry_run=dry_run, yes=yes)
+    backup = Result() if dry_run else back_up_settings(data, dialog)
+    return replace(result, remarks=[*result.remarks, *backup.remarks], status=result.status or backup.status)
+
+
+def _apply_file(data: Path, dialog: Dialog, *, dry_run: bool, yes: bool) -> Result:
     directory = DataDirectory(data.resolve())
     last = require_applied_settings(data)
     chosen = up_options.read_file(directory.path)
@@ -95,7 +101,6 @@ def _record_if_stopped(directory: DataDirectory, chosen: HostSettings) -> bool:
         return False
     try:
         applied.write_record(directory.path / RUN_DIRECTORY, chosen)
-        request_full_backup(directory.path)
     finally:
         os.close(lock)
     return True

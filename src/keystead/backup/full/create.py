@@ -32,6 +32,7 @@ from keystead.host import builtin_database, service_names, system
 from keystead.host.advice import build_missing_installation_error, format_command
 from keystead.host.config import production, schema
 from keystead.host.config.module_schema import AUDIT_DIRECTORY
+from keystead.host.config.settings_file import SETTINGS_FILE
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     KEPT_RECEIPTS_DIRECTORY,
@@ -83,6 +84,7 @@ _EXCLUDED_FILE_NAMES: Final = frozenset(
         str(REGIONS_DIRECTORY),
         str(OBJECT_STORE_DIRECTORY),
         production.KEY_REPOSITORY_DIRECTORY.name,
+        SETTINGS_FILE,  # a backup has only the applied settings, and none of the local ones
         "lock",
         ".gitignore",
         presence.LOST_AND_FOUND_DIRECTORY,
@@ -250,14 +252,17 @@ def copy_snapshot(data: Path, domain: str, copy: Path, database: Path, *, root_s
     )
 
 
-def complete_copy(data: Path, copy: Path, database: Path, *, root_slots: bool) -> None:
-    """Add the host's files to a copy of its database. If that file is elsewhere, the directory gets a link to it."""
+def complete_copy(data: Path, copy: Path, database: Path, *, root_slots: bool) -> str:
+    """Add the host's files to a copy of its database, and return the digest of its settings.
+
+    If the database is elsewhere, the directory gets a link to it.
+    """
     if database != copy / SQLITE_FILE:
         (copy / SQLITE_FILE).symlink_to(database)
     _trim_journal(database)
     _copy_files(data, copy, root_slots=root_slots)
-    add_settings_to_copy(data, copy)
     _remove_database_url_from_backup(DataDirectory(copy))
+    return add_settings_to_copy(data, copy)
 
 
 def wait_for_domain_documents(data: Path, domain: str) -> None:

@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from keystead.backup.settings import shared
 from keystead.backup.state.plan import BackupPlan
 from keystead.errors import OperatorError
 from keystead.host import service_names as names
@@ -44,7 +45,7 @@ class ServiceSettings:
     """The settings of one service."""
 
     fields: dict[str, Any] = field(repr=False)
-    """Those of ``SHARED_FIELDS``."""
+    """Those of ``SHARED_FIELDS``, as the settings generate them."""
     listens_on: str = ""
     """Its address, if that is not the front end's."""
     has_tls: bool = False
@@ -57,6 +58,8 @@ class ServiceSettings:
 class InstallationSettings(msgspec.Struct, frozen=True, kw_only=True):
     """All that makes a new host the same installation for clients and operators. It names nobody to encrypt to."""
 
+    chosen: dict[str, Any] | None = None
+    """The shared part of ``keystead.toml``. None up to version 0.12, which has only ``host`` and ``services``."""
     name: str = ""
     """The host name in clients' URLs."""
     host: str = "127.0.0.1"
@@ -70,6 +73,11 @@ class InstallationSettings(msgspec.Struct, frozen=True, kw_only=True):
     left_out: tuple[str, ...] = ()
     """The items that an operator must bring to a new host."""
 
+    @property
+    def has_tls(self) -> bool:
+        """Whether the front end has a certificate."""
+        return names.FRONT_END_SERVICE in self.services and self.services[names.FRONT_END_SERVICE].has_tls
+
     def without_secrets(self) -> InstallationSettings:
         """Return the part that a public file, such as an invitation, may contain."""
         services = {}
@@ -77,7 +85,8 @@ class InstallationSettings(msgspec.Struct, frozen=True, kw_only=True):
             # The URL of a webhook often contains its password.
             fields = {key: value for key, value in service.fields.items() if key != "notify"}
             services[name] = ServiceSettings(fields, service.listens_on, service.has_tls)
-        return InstallationSettings(name=self.name, host=self.host, services=services)
+        chosen = self.chosen and shared.nest_values(shared.drop_webhooks(shared.flatten_values(self.chosen)))
+        return InstallationSettings(chosen=chosen, name=self.name, host=self.host, services=services)
 
     def without_services(self, *left_out: str) -> InstallationSettings:
         """Return the settings of a host that does not run these services."""

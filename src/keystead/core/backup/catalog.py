@@ -73,6 +73,8 @@ class BackupEntry(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it counts as damaged only because of an error, so that it may still be intact."""
     member_ids: tuple[tuple[str, ...], ...] = ()
     """For each way back through a recovery member or an HSM, the members of which any one opens it."""
+    settings_digest: str = ""
+    """Identifies the applied settings that it has; empty if it has none, or is of version 0.12."""
 
     @property
     def path(self) -> str:

@@ -50,6 +50,7 @@ from keystead.admin.status.facts import BackupFacts, DatabaseFacts, HostFacts, S
 from keystead.admin.status.report import HostReport, StatusReport
 from keystead.admin.status.service_states import ServiceState
 from keystead.admin.status.volumes import VolumeReport
+from keystead.backup.full import recovery_keys
 from keystead.backup.state import state_files
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.full_files import TargetReport
@@ -81,6 +82,7 @@ from keystead.host.advice import Selection, format_command, get_layout, select_c
 from keystead.host.data_directory import DataDirectory, MissingRegion
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import ComposeLayout, LayoutName, SystemdLayout
+from keystead.host.system import HostClock
 from keystead.output.printing import print_result
 from keystead.persistence.history.lost_changes import DataLossSummary
 from keystead.persistence.keys.kmip_index import PendingObject
@@ -349,6 +351,13 @@ def neglect_backups() -> Iterator[Finding]:
     yield from continuous_status.find_continuous_backup_warnings(DATA)
 
 
+@occurs_in(UP, SYSTEMD, COMPOSE)
+def change_settings_after_backup() -> Iterator[Finding]:
+    report = automatic_status.AutomaticBackupReport(target="TARGET", recipients=[], taken=HostClock().now())
+    with supply(automatic_status, lacks_applied_settings=True):
+        yield from automatic_status._find_problems(report, DATA)
+
+
 @occurs_in(UP, SYSTEMD, KUBERNETES)
 def break_automatic_backups() -> Iterator[Finding]:
     yield from judge_report("coordinator", metrics.FULL_BACKUP_FAILING_METRIC.sample(1))
@@ -374,8 +383,8 @@ def break_automatic_backups() -> Iterator[Finding]:
     copies = [lasting_copies.LastingCopy("TARGET", "FILE")]
     with supply(lasting_copies, list_lasting_copies=copies, read_policy=policy):
         yield from lasting_copies.find_lasting_copies(DATA, lasting_copies.Jobs())
-    record = unfinished_change._Record(BackupChoices("", ("KEY",)), ("backup", "recipient", "remove", "KEY"))
-    with supply(unfinished_change, _read_record=record):
+    record = recovery_keys.UnfinishedChange(BackupChoices("", ("KEY",)), ("backup", "recipient", "remove", "KEY"))
+    with supply(recovery_keys, read_record=recovery_keys.WriterKeys(unfinished=record)):
         yield unfinished_change.find_unfinished_change(DATA)
     yield automatic_status._report_kept_backups("REASON")
     yield advice.report_unopenable_backup(find_ways_back(make_domain_state(), Backup(make_domain_state().version)))
@@ -463,7 +472,7 @@ def disturb_other_hosts() -> Iterator[Finding]:
         services=replace(SOUND.services, hosts=[HostReport("host-b", connected=False)]),
         database=replace(SOUND.database, stream_reports=[stream]),
         backups=BackupFacts(),
-        differing_hosts={"host-b": ["most_keys in cryptography.toml"], "host-c": ["certificates in trust.pem"]},
+        differing_hosts={"host-b": ["most_keys of the cryptography service"], "host-c": ["certificates in trust.pem"]},
         has_units=True,
         is_growing=True,
     )

@@ -184,13 +184,18 @@ def _open_and_lock(name: str, directory_fd: int) -> IO[bytes]:
 def _write_host_backup(
     data: Path, backup_id: str, request: WriterRequest, database: IO[bytes], directory_fd: int
 ) -> WriterReport:
+    digest = ""
+
     def fill_copy(copy: Scratch, *, root_slots: bool) -> BackupTest:
-        create.complete_copy(data, *copy, root_slots=root_slots)
+        nonlocal digest
+        digest = create.complete_copy(data, *copy, root_slots=root_slots)
         return prove_backup
 
     keys = recovery_keys.read_record(data)
     source = BackupSource(keys, fill_copy, data / recovery_keys.WRITER_DIRECTORY)
-    return write_backup(data, backup_id, request, database, directory_fd, source)
+    report = write_backup(data, backup_id, request, database, directory_fd, source)
+    entry = report.entry and msgspec.structs.replace(report.entry, settings_digest=digest)
+    return msgspec.structs.replace(report, entry=entry)
 
 
 def write_backup(

@@ -184,7 +184,7 @@ def _take_backup(cluster: Cluster) -> Result:
     result = Result(status=ExitStatus(status) if status in set(ExitStatus) else ExitStatus.FAILED)
     with suppress(msgspec.DecodeError):  # the pod has said why there is no backup
         stored = msgspec.json.decode("".join(printed), type=StoredBackupReport)
-        report = asdict(stored) | {"further_regions": []}
+        report: dict[str, object] = asdict(stored) | {"further_regions": []}
         return replace(result, report=report, lines=[setup.describe_stored_backup(stored)])
     return result
 

@@ -14,11 +14,13 @@ from keystead.admin.audit.restore_point import record_restore_point
 from keystead.admin.backup.restore import record
 from keystead.backup.full import old_copies
 from keystead.backup.full.scratch import SCRATCH_PREFIX, Scratch, create_temporary_directory
+from keystead.backup.settings.supervised import write_restored_file
 from keystead.backup.state import copy_mark
 from keystead.backup.state.restored_version import record_restored_version
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
 from keystead.host import compose, restore_marker, volumes
 from keystead.host.config import production
+from keystead.host.config.settings_file import SETTINGS_FILE
 from keystead.host.data_directory import (
     DOMAIN_DIRECTORY,
     INSTALLATION_FILE,
@@ -62,6 +64,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             restored = work / "data"
             restored.mkdir(mode=0o700)
             yield restored
+            _write_settings(restored, data)
             _require_named_region(restored, data)
             _mark_as_restored(restored)
             if record.has_same_result(data, restored):
@@ -129,6 +132,12 @@ def _require_empty(data: Path) -> None:
         elif presence.is_dir(data) and presence.exists(data / INSTALLATION_FILE):
             problem += ": it has an installation, whose later changes a restore would destroy"
         raise ForbiddenError(problem, "choose an empty directory with --data")
+
+
+def _write_settings(restored: Path, data: Path) -> None:
+    (restored / SETTINGS_FILE).unlink(missing_ok=True)  # 0.12 copies it into its backups, with the local settings
+    if not restore_marker.is_staging_directory(data) and find_shared_services_directory(data) == data:
+        write_restored_file(restored, data)
 
 
 def _require_named_region(restored: Path, data: Path) -> None:

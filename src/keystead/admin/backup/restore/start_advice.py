@@ -1,18 +1,15 @@
 """Advises the command that starts Keystead on restored data."""
 
 import os
-from collections.abc import Iterator
 from pathlib import Path
 
+from keystead.backup.settings.supervised import describe_lost_settings
 from keystead.backup.settings.value import SETTINGS_FILE, InstallationSettings, read_settings_file
 from keystead.backup.state import copy_mark
 from keystead.host.advice import format_command, get_layout
 from keystead.host.config import production
-from keystead.host.config.supervised_settings import read_restored_settings
 from keystead.host.data_directory import (
     INSTALLATION_FILE,
-    REGIONS_DIRECTORY,
-    RUN_DIRECTORY,
     DataDirectory,
     find_main_data_directory,
 )
@@ -44,7 +41,7 @@ def advise_start(data: Path, recovery_key: Path | None = None) -> Result:
     is_staged = data.name == staging.name
     remarks: list[Remark] = []
     if not presence.exists(data / SETTINGS_FILE):
-        remarks += map(Remark, _describe_lost_settings(data, is_production=is_staged))
+        remarks += map(Remark, describe_lost_settings(data, is_production=is_staged))
     elif not is_staged:
         step = f"to replace that host, restore again with --data {staging}"
         remarks.append(Remark(f"this is a production host's backup; {step}"))
@@ -60,18 +57,3 @@ def advise_start(data: Path, recovery_key: Path | None = None) -> Result:
         remarks.append(Remark(f"this waits in a copy: {waiting}", [f"unless this is a rehearsal, also run: {command}"]))
     verdict = Remark(f"restored; next: {format_start_command(data, recovery_key or Path('FILE'))}", steps)
     return Result(headlines=[verdict], remarks=remarks)
-
-
-def _describe_lost_settings(data: Path, *, is_production: bool) -> Iterator[str]:
-    """Name what the operator of ``keystead up`` had chosen, and has to choose again."""
-    for directory in (Path(), *(REGIONS_DIRECTORY / name for name in DataDirectory(data).list_additional_regions())):
-        settings = read_restored_settings(data / directory)
-        if settings is None:
-            yield "this backup has no settings: repeat the original's options, and any edits of its configuration files"
-            return
-        if settings.options:
-            yield f"the original ran with these options of keystead up, which are not stored: {settings.options}"
-        for process, left_out in settings.left_out.items():
-            file = directory / RUN_DIRECTORY / f"{process}.toml"
-            if fields := [*left_out, *(settings.edits.get(process, ()) if is_production else ())]:
-                yield f"warning: this host does not inherit {', '.join(fields)} in {file}"

@@ -154,7 +154,7 @@ def change_recipients(
 
     ``removed`` lists fingerprints, and is None to remove all others. ``is_confirmed`` accepts a key that was replaced.
     """
-    _require_working_backups(data)
+    require_working_backups(data)
     directories = [data, *regions.list_regions_with_backups(data)]
     for region in directories:
         _list_stored_backups(region)
@@ -323,7 +323,7 @@ def _change_region(change: _Change, data: Path, builder: ResultBuilder) -> Backu
 def _check_region(change: _Change, data: Path) -> tuple[ReplayOptions, Notice | None]:
     """Return a region's target, and the notice that shows it to be behind; raises OperatorError."""
     if change.options is None:
-        _require_working_backups(data)
+        require_working_backups(data)
         settings = _require_settings(data)
         return ReplayOptions(settings.target, settings.s3), None
     create.require_installation(data)
@@ -393,7 +393,7 @@ def take_backup_now(data: Path, dialog: Dialog, *, accepts_rollback: bool = Fals
     """
 
     def order(region: Path, _builder: ResultBuilder) -> BackupEntry:
-        return order_backup(region, _require_working_backups(region, accepts_rollback=accepts_rollback), dialog)
+        return order_backup(region, require_working_backups(region, accepts_rollback=accepts_rollback), dialog)
 
     with ResultBuilder(dialog) as builder:
         _back_up_regions([data, *regions.list_regions_with_backups(data)], order, None, builder)
@@ -403,7 +403,8 @@ def take_backup_now(data: Path, dialog: Dialog, *, accepts_rollback: bool = Fals
     return builder.result
 
 
-def _require_working_backups(data: Path, *, accepts_rollback: bool = False) -> BackupPolicy:
+def require_working_backups(data: Path, *, accepts_rollback: bool = False) -> BackupPolicy:
+    """Return the policy; raises OperatorError if the host cannot take a backup now, or must not."""
     policy = require_policy(data)
     _require_running_coordinator(data)
     notices.require_current_settings(data)
@@ -475,17 +476,22 @@ def _format_drill_command(data: Path, recovery_key: Path | None) -> str:
     return format_command("backup", "drill", "--recovery-key", recovery_key or "FILE", *options, data=data)
 
 
-def _require_running_coordinator(data: Path) -> None:
+def is_coordinator_running(data: Path) -> bool:
+    """Whether the coordinator accepts connections."""
     address = service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
-    try:
-        # The absolute path may be too long for a socket.
-        with chdir(data), socket.socket(socket.AF_UNIX) as connection:
-            connection.connect(str(parse_socket_path(address)))
-    except FileNotFoundError, ConnectionError:
+    # The absolute path may be too long for a socket.
+    with suppress(FileNotFoundError, ConnectionError), chdir(data), socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(str(parse_socket_path(address)))
+        return True
+    return False
+
+
+def _require_running_coordinator(data: Path) -> None:
+    if not is_coordinator_running(data):
         raise UnreachableError(
             "the coordinator, which takes the backups, does not respond",
             f"start Keystead; {format_command('status', data=data)} says how",
-        ) from None
+        )
 
 
 def store_keys(data: Path, keys: WriterKeys) -> None:
@@ -513,6 +519,11 @@ def order_backup(data: Path, policy: BackupPolicy, dialog: Dialog) -> BackupEntr
     """Store the policy with a new order, and return the backup that fulfils it; raises OperatorError."""
     order = SystemRandomness().generate_bytes(16).hex()
     continuous_files.write_policy(data, replace(policy, order=order))
+    return wait_for_ordered_backup(data, dialog)
+
+
+def wait_for_ordered_backup(data: Path, dialog: Dialog) -> BackupEntry:
+    """Return the backup that fulfils the last order; raises OperatorError."""
     started = checked = answered = time.monotonic()
     for _ in poll(BACKUP_TIMEOUT_SECONDS):
         # A later order, from another command, begins later too, so its backup is as good.

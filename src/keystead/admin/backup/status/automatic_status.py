@@ -13,6 +13,7 @@ from keystead.admin.backup.status.continuous_status import ContinuousBackupRepor
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.backup.full import recovery_keys
+from keystead.backup.settings.coverage import lacks_applied_settings
 from keystead.backup.state import continuous_files, state_files
 from keystead.backup.state.drill_facts import DrillFacts
 from keystead.backup.state.full_files import TargetReport
@@ -228,6 +229,9 @@ def _find_problems(report: AutomaticBackupReport, data: Path) -> Iterator[Findin
     elif report.taken is None or HostClock().now() - report.taken > MAX_BACKUP_AGE_MS:
         what = "the backup target has no full backup of the last two days"
         yield Finding("full-backup-overdue", Severity.PROBLEM, what, retry)
+    elif lacks_applied_settings(data):
+        what = "the automatic backups lack the applied settings, so a restore would undo their last change"
+        yield Finding("backup-lacks-settings", Severity.PROBLEM, what, retry)
     if report.overdue:
         setting = "backup.keepDays" if get_layout().name is LayoutName.KUBERNETES else "--keep-days"
         yield Finding(

@@ -63,6 +63,11 @@ def migrate_up_settings(data: Path) -> None:
         for file in host.losses:
             if file.suffix == ".toml":
                 applied.adopt_file(file, b"")  # so the start saves it aside
+    elif presence.exists(data / "up-settings.json") and not applied.has_record(data / RUN_DIRECTORY):
+        from keystead.backup.settings.supervised import write_restored_file  # noqa: PLC0415 - few starts need it
+
+        if not presence.exists(data / SETTINGS_FILE):  # 0.12 has restored the directory, and never started it
+            write_restored_file(data)
 
 
 def migrate_host_settings(root: Path) -> None:
