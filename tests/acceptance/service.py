@@ -92,7 +92,7 @@ def assign_databases(data: Path, *arguments: str) -> dict[str, str]:
         if url is None:
             url = get_postgresql_server().format_url(get_postgresql_server().create_database())
             if installation is not None:
-                move_repository(url, directory, as_json=True)
+                move_repository(url, directory)
         urls.append(url)
     return {"KEYSTEAD_DATABASE": " ".join(urls)}
 

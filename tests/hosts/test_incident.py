@@ -247,7 +247,7 @@ def require_rotation_to_heal(hosts: ThreeHosts, folder: Path) -> None:
     assert [list_openers_of_newest_key(copy, before) for copy in copies] == [MODULES, ["module-1"], ["module-1"]]
 
     printed = hosts.laptop.run("keystead rotation begin --via root@host-b.example --key operator_key")
-    assert "healed     yes" in printed, printed
+    assert "renewed    yes" in printed, printed
     retry_slowly(lambda: first.run("keystead rotation status | grep ': retired'"))
     healing = json.loads(first.run("keystead rotation status --json"))["healing"]
     assert (healing["healed"], len(healing["renewed"]), healing["left_out"]) == (True, 4, {})

@@ -6,8 +6,9 @@ from typing import Annotated
 import typer
 
 from keystead.cli import domain_request
-from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption, JsonOption
+from keystead.cli.options import DataOption, DomainDirectoryOption, DomainIdOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 app = typer.Typer(name="domain", help="Inspect and change the cryptographic domain.", no_args_is_help=True)
 app.add_typer(domain_request.app)
@@ -19,22 +20,21 @@ def show(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Verify the domain's signatures, and show its modules, operators, quorum rules and domain keys."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.overview import show_domain
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(show_domain(source, as_json=as_json))
+    return show_domain(source)
 
 
 @app.command("status")
-def show_member_versions(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def show_member_versions(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """Show each module's domain version. Exits with 6 while a change is pending or a member is unavailable."""
     from keystead.admin.domain.overview import show_domain_status
 
-    raise typer.Exit(show_domain_status(data, as_json=as_json))
+    return show_domain_status(data)
 
 
 @app.command("history")
@@ -43,14 +43,13 @@ def list_versions(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """List every domain version: what changed, who signed the change, and which module issued the version."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.overview import show_history
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(show_history(source, as_json=as_json))
+    return show_history(source)
 
 
 @app.command("install")
@@ -73,12 +72,11 @@ def install_approved_change(
     module: Annotated[
         str | None, typer.Option(help="Address of the module that creates the token. Default: the first to respond.")
     ] = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Install a change that a quorum has signed.
 
     A module issues the new domain version; the coordinator sends it out.
     """
     from keystead.admin.domain.installation import install_request_file
 
-    raise typer.Exit(install_request_file(data, approved, signatures or [], key, module, as_json=as_json))
+    return install_request_file(data, approved, signatures or [], key, module)

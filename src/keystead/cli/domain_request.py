@@ -21,6 +21,7 @@ from keystead.cli.options import (
 from keystead.errors import UsageError
 from keystead.host.arguments import parse_unique_pairs
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 if TYPE_CHECKING:
     from keystead.admin.domain.requests import ChangeBuilder
@@ -75,44 +76,45 @@ def store_common_options(  # noqa: PLR0913, options of a command
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.requests import RequestOptions
 
+    context.default_map = {context.invoked_subcommand or "": {"as_json": as_json}}  # it has the option too
     context.obj = (
         DomainDocumentLocation(data=data, directory=domain_directory, domain=domain),
-        RequestOptions.from_arguments(output, expires, sign_with, fingerprint, yes=yes, as_json=as_json),
+        RequestOptions.from_arguments(output, expires, sign_with, fingerprint, yes=yes),
     )
 
 
-def _request_change(context: typer.Context, make_change: ChangeBuilder) -> None:
+def _request_change(context: typer.Context, make_change: ChangeBuilder) -> Result:
     """Request a change, using the options that came before the subcommand."""
     from keystead.admin.domain.requests import request_change
 
     source, request_options = context.obj
-    raise typer.Exit(request_change(source, make_change, request_options))
+    return request_change(source, make_change, request_options)
 
 
 @app.command("add-domain-key")
-def add_domain_key(context: typer.Context) -> None:
+def add_domain_key(context: typer.Context) -> Result:
     """Add a domain key, which is used for all new encryption from then on."""
     from keystead.core.domain.change_request import AddDomainKey
 
-    _request_change(context, lambda *_: AddDomainKey())
+    return _request_change(context, lambda *_: AddDomainKey())
 
 
 @app.command("retire-domain-key")
-def retire_domain_key(context: typer.Context, key: DomainKeyArgument) -> None:
+def retire_domain_key(context: typer.Context, key: DomainKeyArgument) -> Result:
     """Stop using a domain key for decryption. The key is not destroyed, and reinstate-domain-key undoes this."""
     from keystead.admin.domain.changes import find_domain_key
     from keystead.core.domain.change_request import RetireDomainKey
 
-    _request_change(context, lambda state, _: RetireDomainKey(find_domain_key(state, key)))
+    return _request_change(context, lambda state, _: RetireDomainKey(find_domain_key(state, key)))
 
 
 @app.command("reinstate-domain-key")
-def reinstate_domain_key(context: typer.Context, key: DomainKeyArgument) -> None:
+def reinstate_domain_key(context: typer.Context, key: DomainKeyArgument) -> Result:
     """Undo the retirement of a domain key, so that the modules can decrypt customer keys with it again."""
     from keystead.admin.domain.changes import find_domain_key
     from keystead.core.domain.change_request import ReinstateDomainKey
 
-    _request_change(context, lambda state, _: ReinstateDomainKey(find_domain_key(state, key)))
+    return _request_change(context, lambda state, _: ReinstateDomainKey(find_domain_key(state, key)))
 
 
 @app.command("add-module")
@@ -124,25 +126,25 @@ def add_module(
     offline: Annotated[
         bool, typer.Option("--offline", help="Add the module as a recovery member, which stays offline.")
     ] = False,
-) -> None:
+) -> Result:
     """Add a security module. You must check the fingerprint shown against the log on the module's host."""
     from keystead.admin.domain.requests import create_request_to_add_module
     from keystead.core.domain.state import MemberRole
 
     source, request_options = context.obj
     role = MemberRole.RECOVERY if offline else MemberRole.ACTIVE
-    raise typer.Exit(create_request_to_add_module(source, name, address, role, request_options))
+    return create_request_to_add_module(source, name, address, role, request_options)
 
 
 @app.command("add-host")
 def add_host(
     context: typer.Context,
     application: Annotated[Path, typer.Argument(help="The application file that keystead join wrote on the new host.")],
-) -> None:
+) -> Result:
     """Add a host's security module and services to the domain. Check the fingerprint against 'keystead join'."""
     from keystead.admin.provision.setup.join_hosts import read_join_request
 
-    _request_change(context, lambda *_: read_join_request(application)[1])
+    return _request_change(context, lambda *_: read_join_request(application)[1])
 
 
 @app.command("remove-host")
@@ -164,20 +166,20 @@ def remove_host(
         ),
     ] = None,
     lose_keys: LoseKeysOption = False,
-) -> None:
+) -> Result:
     """Remove hosts from the domain, including their security modules and the keys of their services."""
     from keystead.admin.domain.requests import request_host_removal
 
     source, request_options = context.obj
-    raise typer.Exit(request_host_removal(source, name, also or [], request_options, lost=lost, loses_keys=lose_keys))
+    return request_host_removal(source, name, also or [], request_options, lost=lost, loses_keys=lose_keys)
 
 
 @app.command("share-rotation")
-def share_rotation(context: typer.Context) -> None:
+def share_rotation(context: typer.Context) -> Result:
     """Let every host's coordinator rotate domain keys, like the first. keystead host add does this by itself."""
     from keystead.admin.domain.requests import request_rotation_rights
 
-    raise typer.Exit(request_rotation_rights(*context.obj))
+    return request_rotation_rights(*context.obj)
 
 
 @app.command("remove-module")
@@ -189,13 +191,12 @@ def remove_module(
         bool, typer.Option("--lost", help="Declare the module destroyed: it will never install another change.")
     ] = False,
     lose_keys: LoseKeysOption = False,
-) -> None:
+) -> Result:
     """Remove a security module."""
-    from keystead.admin.domain.changes import build_change_to_remove_member
+    from keystead.admin.domain.requests import request_module_removal
 
-    _request_change(
-        context, lambda state, _: build_change_to_remove_member(state, name, lost=lost, loses_keys=lose_keys)
-    )
+    source, request_options = context.obj
+    return request_module_removal(source, name, request_options, lost=lost, loses_keys=lose_keys)
 
 
 @app.command("add-operator")
@@ -212,7 +213,7 @@ def add_operator(
             "carry (coordinator), serve (front end), vouch (authentication), link, identify and kmip. Can be repeated."
         ),
     ] = None,
-) -> None:
+) -> Result:
     """Add an operator, or change an existing operator's name or permissions.
 
     A name that another key has is refused, with the steps that replace that key.
@@ -220,22 +221,22 @@ def add_operator(
     from keystead.admin.domain.requests import request_operator_addition
 
     source, request_options = context.obj
-    raise typer.Exit(request_operator_addition(source, name, public_key, permission or [], request_options))
+    return request_operator_addition(source, name, public_key, permission or [], request_options)
 
 
 @app.command("remove-operator")
 def remove_operator(
     context: typer.Context,
     name: Annotated[str, typer.Argument(help="Name of the operator, or a prefix of its ID.")],
-) -> None:
+) -> Result:
     """Remove an operator permanently.
 
     If a person leaves, more must be done: see docs/how-to/incidents.md.
     """
-    from keystead.core.domain.change_request import RemoveOperator
-    from keystead.core.domain.rule_syntax import find_operator
+    from keystead.admin.domain.requests import request_operator_removal
 
-    _request_change(context, lambda state, _: RemoveOperator(find_operator(name, state.operators).id))
+    source, request_options = context.obj
+    return request_operator_removal(source, name, request_options)
 
 
 @app.command("change-rules")
@@ -254,7 +255,7 @@ def change_rules(
         typer.Option(metavar="OLD=NEW", help="Replace an operator in all rules. Implies --keep. Can be repeated."),
     ] = None,
     keep: Annotated[bool, typer.Option("--keep", help="Keep the present rules that you do not give.")] = False,
-) -> None:
+) -> Result:
     """Change the quorum rules. Without --keep or --replace, --constitutional and --rule replace all of them.
 
     Changes without a rule of their own need the default quorum, which --constitutional sets.
@@ -263,11 +264,12 @@ def change_rules(
 
     rules, successors = rule or [], parse_unique_pairs(replace, "--replace")
     if successors or (keep and (constitutional or rules)):
-        _request_change(context, lambda state, _: build_change_to_edit_rules(state, constitutional, rules, successors))
-    elif constitutional is not None:
-        _request_change(context, lambda state, _: build_change_to_replace_rules(state, constitutional, rules))
-    else:
-        raise UsageError("the new rules are incomplete", "give --constitutional, --replace, or --keep with --rule")
+        return _request_change(
+            context, lambda state, _: build_change_to_edit_rules(state, constitutional, rules, successors)
+        )
+    if constitutional is not None:
+        return _request_change(context, lambda state, _: build_change_to_replace_rules(state, constitutional, rules))
+    raise UsageError("the new rules are incomplete", "give --constitutional, --replace, or --keep with --rule")
 
 
 @app.command("change-parameters")
@@ -287,16 +289,15 @@ def change_settings(
             help="Keep a receipt from counting for a copy that is restored from before its erasure. Cannot be undone.",
         ),
     ] = False,
-) -> None:
+) -> Result:
     """Set how long a domain key is retired before its drop, or how the history is kept. Other settings stay."""
     from keystead.admin.domain.changes import build_change_to_replace_settings
-    from keystead.errors import UsageError
     from keystead.output.formatting import parse_duration
 
     if retirement is None and not bounded_history and not salted_branch_ids:
         raise UsageError("no setting to change was given", "add --retirement, --bounded-history or --salted-branch-ids")
     retirement_ms = None if retirement is None else parse_duration(retirement)
-    _request_change(
+    return _request_change(
         context,
         lambda state, _: build_change_to_replace_settings(
             state, retirement_ms, bounds_history=bounded_history, salts_branch_ids=salted_branch_ids
@@ -311,11 +312,11 @@ def set_module_or_operator_attributes(
         str, typer.Argument(help="Name or ID of a module or operator. An ID also works before it is added.")
     ],
     attributes: AttributesArgument = None,
-) -> None:
+) -> Result:
     """Replace the attributes of a module or operator."""
     from keystead.admin.domain.changes import build_change_to_set_attributes
 
-    _request_change(context, lambda state, _: build_change_to_set_attributes(state, name, attributes or []))
+    return _request_change(context, lambda state, _: build_change_to_set_attributes(state, name, attributes or []))
 
 
 @app.command("demand-attributes")
@@ -326,11 +327,13 @@ def set_attributes_required_to_join(
         typer.Argument(help="Who must have the attributes: modules, or operators with the govern permission."),
     ],
     attributes: AttributesArgument = None,
-) -> None:
+) -> Result:
     """Set the attributes that modules or operators must have to join the domain. Replaces the current set."""
     from keystead.admin.domain.changes import build_change_to_required_attributes
 
-    _request_change(context, lambda state, _: build_change_to_required_attributes(state, of.value, attributes or []))
+    return _request_change(
+        context, lambda state, _: build_change_to_required_attributes(state, of.value, attributes or [])
+    )
 
 
 @app.command("drop-domain-key")
@@ -343,30 +346,32 @@ def drop_domain_key(
     ] = None,
     *,
     lose_keys: LoseKeysOption = False,
-) -> None:
+) -> Result:
     """Destroy a retired domain key on every module. Each module also gets a new key pair for receiving domain keys."""
     from keystead.admin.domain.changes import build_change_to_drop_domain_key
 
-    _request_change(
+    return _request_change(
         context,
         lambda state, peers: build_change_to_drop_domain_key(state, peers, key, park or [], loses_keys=lose_keys),
     )
 
 
 @app.command("renew-holder")
-def renew_sealing_key_of_member(context: typer.Context, address: ModuleAddressArgument) -> None:
+def renew_sealing_key_of_member(context: typer.Context, address: ModuleAddressArgument) -> Result:
     """Replace the key pair with which one member, such as the recovery member, receives domain keys."""
     from keystead.admin.domain.changes import build_change_to_renew_sealing_key
 
-    _request_change(context, lambda state, peers: build_change_to_renew_sealing_key(state, peers, address))
+    return _request_change(context, lambda state, peers: build_change_to_renew_sealing_key(state, peers, address))
 
 
 @app.command("record-destruction")
-def mark_sealing_keys_as_destroyed(context: typer.Context, address: ModuleAddressArgument) -> None:
+def mark_sealing_keys_as_destroyed(context: typer.Context, address: ModuleAddressArgument) -> Result:
     """Make a removed module destroy the private key that decrypts domain keys, and record its signed confirmation."""
     from keystead.core.domain.change_request import MarkSealingKeysDestroyed
 
-    _request_change(context, lambda _, peers: MarkSealingKeysDestroyed(peers.request_sealing_key_destruction(address)))
+    return _request_change(
+        context, lambda _, peers: MarkSealingKeysDestroyed(peers.request_sealing_key_destruction(address))
+    )
 
 
 @app.command("abandon")
@@ -382,11 +387,11 @@ def abandon_pending_change(
     token: Annotated[
         str | None, typer.Option(help="Hash of the domain token. Default: the token being installed.")
     ] = None,
-) -> None:
+) -> Result:
     """Cancel an approved change that is stuck. Works only if no module has installed the change yet."""
     from keystead.admin.domain.changes import build_change_to_abandon_token
 
-    _request_change(context, lambda state, peers: build_change_to_abandon_token(state, peers, token, lost or []))
+    return _request_change(context, lambda state, peers: build_change_to_abandon_token(state, peers, token, lost or []))
 
 
 @app.command("discard-damaged")
@@ -398,23 +403,23 @@ def discard_damaged_key_data(
             help="Names, IDs or ARNs of the customer keys with damaged records.", autocompletion=complete_key_name
         ),
     ],
-) -> None:
+) -> Result:
     """Discard damaged parts of customer keys to unblock a domain key rotation. The request shows what will be lost."""
     from keystead.admin.domain.changes import build_change_to_discard_damaged_data
 
-    _request_change(context, lambda _, peers: build_change_to_discard_damaged_data(peers, keys))
+    return _request_change(context, lambda _, peers: build_change_to_discard_damaged_data(peers, keys))
 
 
 @app.command("undelete-keys")
 def undelete_keys(
     context: typer.Context,
     keys: Annotated[list[str], typer.Argument(help="IDs or ARNs of the deleted customer keys.")],
-) -> None:
+) -> Result:
     """Bring back held keys, and keys deleted in the last 30 days, as disabled keys. Shredded keys never come back."""
     from keystead.admin.domain.undeletion import request_undeletion
 
     source, request_options = context.obj
-    raise typer.Exit(request_undeletion(source, keys, request_options))
+    return request_undeletion(source, keys, request_options)
 
 
 @app.command("recover")
@@ -429,9 +434,9 @@ def recover(
     ] = None,
     *,
     lose_keys: LoseKeysOption = False,
-) -> None:
+) -> Result:
     """Reduce the domain to the listed members. Use this if so many members are gone that normal changes fail."""
     from keystead.admin.domain.changes import build_change_to_recover_domain
 
     build = partial(build_change_to_recover_domain, keep=keep, add=add or [], offline=offline or [])
-    _request_change(context, partial(build, loses_keys=lose_keys))
+    return _request_change(context, partial(build, loses_keys=lose_keys))

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import JsonOption
+from keystead.output.result import Result
 
 app = typer.Typer(
     name="emergency",
@@ -20,17 +20,16 @@ def turn_emergency_mode_on(
         str, typer.Option(metavar="DURATION", help="End the mode after this time, at most 7d. Repeat to extend it.")
     ] = "24h",
     yes: Annotated[bool, typer.Option("--yes", help="Accept the risk without asking for confirmation.")] = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Decrypt, verify and describe keys from this host's copy of the database, which may lack recent revocations."""
     from keystead.admin.provision.changes import emergency_mode
 
-    raise typer.Exit(emergency_mode.turn_on(expires, yes=yes, as_json=as_json))
+    return emergency_mode.turn_on(expires, yes=yes)
 
 
 @app.command("off")
-def turn_emergency_mode_off(*, as_json: JsonOption = False) -> None:
+def turn_emergency_mode_off() -> Result:
     """End emergency mode now. It also ends by itself when it expires, or when a primary returns."""
     from keystead.admin.provision.changes import emergency_mode
 
-    raise typer.Exit(emergency_mode.turn_off(as_json=as_json))
+    return emergency_mode.turn_off()

@@ -6,10 +6,11 @@ from typing import Annotated
 import typer
 
 from keystead.cli.host_admission import AgentKeysOption, KeysOption, SignaturesOption
-from keystead.cli.options import RARE_OPTIONS, DataOption, JsonOption
+from keystead.cli.options import RARE_OPTIONS, DataOption
 from keystead.host.advice import format_repetition
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.host.terminal import print_message
+from keystead.output.result import Result
 
 NotExposedOption = Annotated[
     list[str] | None,
@@ -29,7 +30,7 @@ BackupKeysOption = Annotated[
 ]
 
 
-def replace_keys(  # noqa: PLR0913, options of a command
+def replace_keys(
     *,
     exposed_at: Annotated[
         str, typer.Option(metavar="TIME", help="When the intruder's access ended, such as 2027-01-31T12:00Z.")
@@ -41,8 +42,7 @@ def replace_keys(  # noqa: PLR0913, options of a command
     agent: AgentKeysOption = None,
     signature: SignaturesOption = None,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the plan is carried out.")] = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """After a theft, replace the exposed modules and services' keys of a single host.
 
     This is step 5 of docs/how-to/incidents.md, for all regions of the host. It adds the successors, restarts the
@@ -53,15 +53,14 @@ def replace_keys(  # noqa: PLR0913, options of a command
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.key_replacement import command
     from keystead.admin.status.exposure.command import Question, describe_incident
-    from keystead.output.printing import TerminalDialog, print_result
+    from keystead.output.printing import TerminalDialog
 
     approval = Approval(
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
     )
     incident = describe_incident(data, Question(exposed_at, not_exposed or [], backup_keys))
     try:
-        result = command.replace_keys(data, incident, approval, TerminalDialog())
+        return command.replace_keys(data, incident, approval, TerminalDialog())
     except KeyboardInterrupt:
         print_message("the replacement was interrupted, so exposed keys may still work", f"run: {format_repetition()}")
         raise
-    raise typer.Exit(print_result(result, as_json=as_json))

@@ -37,7 +37,7 @@ def add_storage_service(
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
-    approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
+    approval = RequestOptions.from_arguments(output, expires, sign_with)
     service = ServiceOptions(
         service_name=service_names.STORAGE_SERVICE,
         root=root,
@@ -63,7 +63,7 @@ def add_identity_service(
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
-    approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
+    approval = RequestOptions.from_arguments(output, expires, sign_with)
     service = ServiceOptions(
         service_name=service_names.IDENTITY_SERVICE,
         root=root,
@@ -93,7 +93,7 @@ def add_kmip_service(  # noqa: PLR0913, options of a command
     from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
 
     settings = host.parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=True)
-    approval = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
+    approval = RequestOptions.from_arguments(output, expires, sign_with)
     given = list_given_options(context)
     service = ServiceOptions(service_name=service_names.KMIP_SERVICE, root=root, kmip=settings, given=given)
     raise typer.Exit(add_service(service, approval, as_json=as_json))

@@ -10,11 +10,11 @@ from keystead.cli.options import (
     DEFAULT_REQUEST_LIFETIME,
     DataOption,
     ExpiresOption,
-    JsonOption,
     OutputOption,
     SignWithOption,
 )
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 
 class RootSlotOption(StrEnum):
@@ -51,15 +51,14 @@ def add(
     output: OutputOption = None,
     expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
     sign_with: SignWithOption = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Start another module, and add it to the domain."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.provision.modules import add_module
 
-    options = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
+    options = RequestOptions.from_arguments(output, expires, sign_with)
     slot = None if root_slot is None else root_slot.value
-    raise typer.Exit(add_module(data, slot, fingerprint, options, device))
+    return add_module(data, slot, fingerprint, options, device)
 
 
 @app.command()
@@ -70,11 +69,10 @@ def remove(
     output: OutputOption = None,
     expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
     sign_with: SignWithOption = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Remove a module from the domain, have it destroy its key, and stop it."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.provision.modules import remove_module
 
-    options = RequestOptions.from_arguments(output, expires, sign_with, as_json=as_json)
-    raise typer.Exit(remove_module(data, name, options))
+    options = RequestOptions.from_arguments(output, expires, sign_with)
+    return remove_module(data, name, options)

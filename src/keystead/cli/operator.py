@@ -9,12 +9,12 @@ from keystead.cli.options import (
     DataOption,
     DomainDirectoryOption,
     DomainIdOption,
-    JsonOption,
     NewDataOption,
     is_data_option_typed,
     resolve_data_directory,
 )
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 RequestFileArgument = Annotated[Path, typer.Argument(help="A request file from keystead domain request.")]
 
@@ -30,14 +30,13 @@ def show(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Show exactly what a request changes, decoded from the same bytes that operators sign."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.operators import show_request
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(show_request(source, request, as_json=as_json))
+    return show_request(source, request)
 
 
 @app.command()
@@ -57,8 +56,7 @@ def sign(  # noqa: PLR0913, options of a command
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
     yes: Annotated[bool, typer.Option("--yes", help="Sign even if the change cannot be shown.")] = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Show what a request changes, and sign it as ssh-keygen -Y sign -n keystead.change-request.v1 does.
 
     Showing it needs the domain's documents. If you name them, a request that does not fit them is not signed.
@@ -73,7 +71,7 @@ def sign(  # noqa: PLR0913, options of a command
 
     is_named = is_data_option_typed(invocation) or domain_directory is not None or domain is not None
     review = Review(locate_documents, is_required=is_named, may_skip=yes)
-    raise typer.Exit(sign_request(request, SigningKey(key, agent), output, review, as_json=as_json))
+    return sign_request(request, SigningKey(key, agent), output, review)
 
 
 @app.command("gather")
@@ -87,14 +85,13 @@ def combine_signatures(
     output: Annotated[
         Path | None, typer.Option("--output", "-o", help="File for the approved request. Default: REQUEST.approved.")
     ] = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Combine signatures into an approved request. Exits with 6 if they do not form a quorum yet."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.domain.operators import gather_signatures
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(gather_signatures(source, request, signatures, output, as_json=as_json))
+    return gather_signatures(source, request, signatures, output)
 
 
 @app.command()
@@ -102,9 +99,8 @@ def keygen(
     key: Annotated[Path, typer.Argument(help="The private key file to create; the public key gets the suffix .pub.")],
     *,
     comment: Annotated[str, typer.Option(help="Comment in the key file.")] = "keystead operator",
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create an Ed25519 key without a passphrase, for automation. People should use ssh-keygen instead."""
     from keystead.admin.domain.operators import generate_key
 
-    raise typer.Exit(generate_key(key, comment, as_json=as_json))
+    return generate_key(key, comment)

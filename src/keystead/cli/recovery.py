@@ -11,10 +11,10 @@ from keystead.cli.options import (
     DomainDirectoryOption,
     DomainIdOption,
     ExpiresOption,
-    JsonOption,
     OutputOption,
 )
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 MediumArgument = Annotated[Path, typer.Argument(help="The recovery member's directory, for example on a USB drive.")]
 PassphraseFileOption = Annotated[
@@ -42,16 +42,13 @@ def make_recovery_member(
     domain: DomainIdOption = None,
     passphrase_file: PassphraseFileOption = None,
     output: ResponseFileOption = Path("recovery.identity"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create a recovery member: an offline, passphrase-protected security module. Writes its public keys to a file."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.recovery.commands import RecoveryMemberFiles, create_offline_recovery_member
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(
-        create_offline_recovery_member(RecoveryMemberFiles(medium, passphrase_file), source, output, as_json=as_json)
-    )
+    return create_offline_recovery_member(RecoveryMemberFiles(medium, passphrase_file), source, output)
 
 
 @app.command("offer")
@@ -64,14 +61,13 @@ def propose_sealing_key(
     passphrase_file: PassphraseFileOption = None,
     output: ResponseFileOption = Path("recovery.offer"),
     yes: YesOption = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Propose a new public key for the recovery member. Run this after drop-domain-key, to replace the old key."""
     from keystead.admin.domain.documents import DomainDocumentLocation
     from keystead.admin.recovery.commands import RecoveryMemberFiles, write_offer
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(write_offer(RecoveryMemberFiles(medium, passphrase_file, yes), source, output, as_json=as_json))
+    return write_offer(RecoveryMemberFiles(medium, passphrase_file, yes), source, output)
 
 
 @app.command("attest")
@@ -84,8 +80,7 @@ def destroy_old_sealing_keys(
     passphrase_file: PassphraseFileOption = None,
     output: ResponseFileOption = Path("recovery.destruction"),
     yes: YesOption = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Destroy the recovery member's old sealing keys, and write a signed confirmation.
 
     Sealing keys decrypt domain keys. If the member was removed from the domain, its current one is destroyed too.
@@ -94,11 +89,7 @@ def destroy_old_sealing_keys(
     from keystead.admin.recovery.commands import RecoveryMemberFiles, write_destruction_confirmation
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    raise typer.Exit(
-        write_destruction_confirmation(
-            RecoveryMemberFiles(medium, passphrase_file, yes), source, output, as_json=as_json
-        )
-    )
+    return write_destruction_confirmation(RecoveryMemberFiles(medium, passphrase_file, yes), source, output)
 
 
 @app.command()
@@ -111,14 +102,13 @@ def begin(
     ] = None,
     output: OutputOption = None,
     expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create new security modules in a restored data directory, and write a request to add them to the domain."""
     from keystead.admin.domain.requests import RequestOptions
     from keystead.admin.recovery.commands import begin_recovery
 
-    options = RequestOptions.from_arguments(output, expires, None, as_json=as_json)
-    raise typer.Exit(begin_recovery(data, member, options))
+    options = RequestOptions.from_arguments(output, expires, None)
+    return begin_recovery(data, member, options)
 
 
 @app.command("finish")
@@ -129,11 +119,8 @@ def transfer_domain_keys(
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     passphrase_file: PassphraseFileOption = None,
     yes: YesOption = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Transfer the domain keys from the offline recovery member to the new modules. Then run 'keystead up'."""
     from keystead.admin.recovery.commands import RecoveryMemberFiles, finish_recovery
 
-    raise typer.Exit(
-        finish_recovery(data, approved, RecoveryMemberFiles(medium, passphrase_file, yes), as_json=as_json)
-    )
+    return finish_recovery(data, approved, RecoveryMemberFiles(medium, passphrase_file, yes))

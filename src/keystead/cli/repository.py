@@ -5,8 +5,9 @@ from typing import Annotated
 
 import typer
 
-from keystead.cli.options import DataOption, JsonOption
+from keystead.cli.options import DataOption
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 app = typer.Typer(
     name="repository",
@@ -20,20 +21,19 @@ def move(
     url: Annotated[str, typer.Argument(help="An empty PostgreSQL database: postgresql://USER@HOST/DATABASE.")],
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Move all keys from the SQLite file to a PostgreSQL database. Keystead must be stopped."""
     from keystead.admin.repository.move import move_repository
 
-    raise typer.Exit(move_repository(url, data, as_json=as_json))
+    return move_repository(url, data)
 
 
 @app.command("losses")
-def show_lost_changes(*, data: DataOption = DEFAULT_DATA_DIRECTORY, as_json: JsonOption = False) -> None:
+def show_losses(*, data: DataOption = DEFAULT_DATA_DIRECTORY) -> Result:
     """Show the committed changes that the database has lost, and the affected keys."""
-    from keystead.admin.repository.lost_changes import print_lost_changes
+    from keystead.admin.repository.lost_changes import show_lost_changes
 
-    raise typer.Exit(print_lost_changes(data, as_json=as_json))
+    return show_lost_changes(data)
 
 
 @app.command()
@@ -62,12 +62,11 @@ def recover(
         bool, typer.Option("--yes", help="Do not ask for confirmation. This confirms no destruction.")
     ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Restore lost changes to the database from the hosts' copies of the change journal."""
     from keystead.admin.repository.lost_changes import recover_lost_changes
 
-    raise typer.Exit(recover_lost_changes(data, copy, save_in, confirm_destruction or [], yes=yes, as_json=as_json))
+    return recover_lost_changes(data, copy, save_in, confirm_destruction or [], yes=yes)
 
 
 @app.command("accept-loss")
@@ -75,12 +74,11 @@ def accept_lost_changes(
     *,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Accept that the lost changes are gone, and resume service without them."""
     from keystead.admin.repository import lost_changes
 
-    raise typer.Exit(lost_changes.accept_lost_changes(data, yes=yes, as_json=as_json))
+    return lost_changes.accept_lost_changes(data, yes=yes)
 
 
 @app.command("confirm-clock")
@@ -88,9 +86,8 @@ def confirm_clock(
     *,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """List the keys that wait after downtime, a jump of the clock or a loss of changes, and let them end."""
     from keystead.admin.repository import clock
 
-    raise typer.Exit(clock.confirm_clock(data, yes=yes, as_json=as_json))
+    return clock.confirm_clock(data, yes=yes)

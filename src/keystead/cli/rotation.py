@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from keystead.cli.host_admission import AgentKeysOption, RemoteCommandOption, SshOption
-from keystead.cli.options import DataOption, JsonOption
+from keystead.cli.options import DataOption
 from keystead.errors import UsageError
 from keystead.host.advice import is_cluster_selected
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 
 if TYPE_CHECKING:
     from keystead.admin.provision.admission.remote_host import RemoteHost
@@ -39,13 +40,12 @@ app = typer.Typer(name="rotation", help="Rotate domain keys without downtime.", 
 def show_progress(
     *,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
-    as_json: JsonOption = False,
     follow: Annotated[bool, typer.Option("--follow", help="Show progress until rewrapping is finished.")] = False,
-) -> None:
+) -> Result:
     """Show the domain key rotation's stage, progress, rate and time left. Exits with status 6 if paused or blocked."""
     from keystead.admin.domain.rotation import show_rotation
 
-    raise typer.Exit(show_rotation(data, as_json=as_json, follow=follow))
+    return show_rotation(data, follow=follow)
 
 
 @app.command("begin")
@@ -64,13 +64,14 @@ def begin_rotation(
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask if something prevents the renewals.")] = False,
-    as_json: JsonOption = False,
-) -> None:
-    """Add a domain key, and rewrap everything under it while keys stay in use.
+) -> Result:
+    """Encrypt all keys under a new domain key, while in use.
 
     With a quorum, and automatic backups that include the root secrets, this first renews the modules' keys, and backs
     up before and after. An earlier copy of a module's disk then does not open the new domain key. If there are such
     backups but a module cannot be renewed, the command asks first, and exits with status 6 after it has begun.
+
+    Example: keystead rotation begin
     """
     from keystead.admin.domain.approval import Approval
     from keystead.admin.provision.healing import command
@@ -79,7 +80,7 @@ def begin_rotation(
     keys = key or ([] if agent else [_find_default_key(host)])
     approval = Approval(keys=tuple(map(Path.absolute, keys)), agent_keys=tuple(map(Path.absolute, agent or ())))
     place = host.resolve() if isinstance(host, Path) else host
-    raise typer.Exit(command.begin_rotation(place, approval, yes=yes, as_json=as_json))
+    return command.begin_rotation(place, approval, yes=yes)
 
 
 @app.command("throttle")
@@ -92,10 +93,9 @@ def limit_rewrap_rate(
     via: OptionalViaOption = None,
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Limit how many keys are rewrapped per second."""
-    _send_command("throttle", limit, choose_host(data, via, ssh, remote_command), key, agent, as_json=as_json)
+    return _send_command("throttle", limit, choose_host(data, via, ssh, remote_command), key, agent)
 
 
 def choose_host(data: Path, via: str | None, ssh: str, remote_command: str) -> Path | RemoteHost:
@@ -118,9 +118,7 @@ def _find_default_key(host: Path | RemoteHost) -> Path:
     return signing.find_default_key(host)
 
 
-def _send_command(
-    action: str, limit: int, host: Path | RemoteHost, key: Path | None, agent: Path | None, *, as_json: bool
-) -> None:
+def _send_command(action: str, limit: int, host: Path | RemoteHost, key: Path | None, agent: Path | None) -> Result:
     from keystead.admin.domain import rotation, signing
 
     if agent is not None:
@@ -128,10 +126,10 @@ def _send_command(
     else:
         sign = partial(signing.sign_with_key_file, (key or _find_default_key(host)).absolute())
     exchange = partial(rotation.exchange_with_coordinator, host.resolve()) if isinstance(host, Path) else host.rotate
-    raise typer.Exit(rotation.control_rotation(exchange, sign, action, limit, as_json=as_json))
+    return rotation.control_rotation(exchange, sign, action, limit)
 
 
-def _build_command(name: str) -> Callable[..., None]:
+def _build_command(name: str) -> Callable[..., Result]:
     def command(
         *,
         data: DataOption = DEFAULT_DATA_DIRECTORY,
@@ -140,9 +138,8 @@ def _build_command(name: str) -> Callable[..., None]:
         via: OptionalViaOption = None,
         ssh: SshOption = "ssh",
         remote_command: RemoteCommandOption = "keystead",
-        as_json: JsonOption = False,
-    ) -> None:
-        _send_command(name, 0, choose_host(data, via, ssh, remote_command), key, agent, as_json=as_json)
+    ) -> Result:
+        return _send_command(name, 0, choose_host(data, via, ssh, remote_command), key, agent)
 
     return command
 

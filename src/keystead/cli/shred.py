@@ -9,10 +9,10 @@ import typer
 
 from keystead.cli.host_admission import AgentKeysOption, KeysOption, RemoteCommandOption, SignaturesOption, SshOption
 from keystead.cli.options import (
+    RARE_OPTIONS,
     DataOption,
     DomainDirectoryOption,
     DomainIdOption,
-    JsonOption,
     NewDataOption,
     is_data_option_typed,
     resolve_data_directory,
@@ -20,6 +20,7 @@ from keystead.cli.options import (
 from keystead.cli.rotation import OptionalViaOption, choose_host
 from keystead.errors import NotFoundError, UsageError
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
+from keystead.output.result import Result
 from keystead.primitives import presence
 
 if TYPE_CHECKING:
@@ -44,26 +45,35 @@ def finish(  # noqa: PLR0913, options of a command
         Path, typer.Option("--output", "-o", metavar="DIRECTORY", help="Directory for the receipts.")
     ] = Path("receipts"),
     retired_keys: Annotated[
-        bool, typer.Option("--retired-keys", help="Drop the retired domain keys even if no erasure is pending.")
+        bool,
+        typer.Option(
+            "--retired-keys",
+            help="Drop the retired domain keys even if no erasure is pending.",
+            rich_help_panel=RARE_OPTIONS,
+        ),
     ] = False,
-    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the drop.")] = False,
-    no_wait: Annotated[bool, typer.Option("--no-wait", help="Exit instead of waiting for the rotation.")] = False,
-    as_json: JsonOption = False,
-) -> None:
-    """Make all erasures final: rotate the domain key, back up, drop the old one, and write the receipts.
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    no_wait: Annotated[
+        bool, typer.Option("--no-wait", help="Exit instead of waiting for the rotation.", rich_help_panel=RARE_OPTIONS)
+    ] = False,
+) -> Result:
+    """Make all erasures final, and write their receipts.
 
-    Covers all regions of the host, unless --data names an additional one. Asks once for each rotation.
+    Lists what will be destroyed, and asks. Then rotates the domain key, backs up, and drops the old domain key.
+    Covers all regions of the host, unless --data names an additional one.
 
     The drop waits until the old domain key has been out of use for an hour. A quorum can change that time with
     keystead domain request change-parameters --retirement DURATION.
 
     Exits with 6 if something else must happen first. Run it again to continue.
+
+    Example: keystead shred finish
     """
     from keystead.admin.cluster.kubectl import get_selected_cluster
     from keystead.admin.domain.approval import Approval
     from keystead.admin.erasure import command, drop
     from keystead.admin.provision.admission import remote_erasure
-    from keystead.output.printing import TerminalDialog, print_result
+    from keystead.output.printing import TerminalDialog
 
     approval = Approval(
         keys=tuple(key or ()), agent_keys=tuple(agent or ()), signatures=tuple(signature or ()), yes=yes
@@ -71,12 +81,10 @@ def finish(  # noqa: PLR0913, options of a command
     host = choose_host(data, via, ssh, remote_command)
     options = drop.Options(wait=not no_wait, retired_keys=retired_keys, is_confirmed=yes)
     if cluster := get_selected_cluster():
-        result = remote_erasure.finish_erasures_in_pod(cluster, approval, output, options, TerminalDialog())
-    elif isinstance(host, Path):
-        result = command.finish_erasures(host, approval, output, options, TerminalDialog())
-    else:
-        result = remote_erasure.finish_erasures(host, approval, output, options, TerminalDialog())
-    raise typer.Exit(print_result(result, as_json=as_json))
+        return remote_erasure.finish_erasures_in_pod(cluster, approval, output, options, TerminalDialog())
+    if isinstance(host, Path):
+        return command.finish_erasures(host, approval, output, options, TerminalDialog())
+    return remote_erasure.finish_erasures(host, approval, output, options, TerminalDialog())
 
 
 @app.command("receipt")
@@ -88,12 +96,11 @@ def write_receipt(
     output: Annotated[
         Path | None, typer.Option("--output", "-o", help="File for the receipt. Default: KEY_ID.receipt.")
     ] = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Create a signed receipt for a shredded key. This works only after the key's old domain key has been destroyed."""
     from keystead.admin.domain.shred_receipts import create_receipt
 
-    raise typer.Exit(create_receipt(data, key_id, key, output, as_json=as_json))
+    return create_receipt(data, key_id, key, output)
 
 
 @app.command()
@@ -137,8 +144,7 @@ def verify(  # noqa: PLR0913, options of a command
     data: NewDataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Verify a receipt against the domain's public documents. Keystead does not need to be running.
 
     A statement needs only --fingerprint, or in formats 1 and 2 only --domain. Writing format 3 needs the modules.
@@ -152,7 +158,7 @@ def verify(  # noqa: PLR0913, options of a command
         raise NotFoundError(f"cannot read {receipt}: there is no such file", "check the path")
     needs_installation = statement or domain_directory or is_data_option_typed(context)
     if not needs_installation and is_statement_file(receipt):
-        raise typer.Exit(verify_offline(receipt, domain, fingerprint, as_json=as_json))
+        return verify_offline(receipt, domain, fingerprint)
     if fingerprint is not None:
         raise UsageError(
             "--fingerprint verifies only a statement, and without an installation",
@@ -174,11 +180,9 @@ def verify(  # noqa: PLR0913, options of a command
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
     if statement is not None and statement_format != _FORMAT_WITH_HISTORY:
         from keystead.admin.erasure.verification import write_short_statement
-        from keystead.output.printing import print_result
 
-        result = write_short_statement(source, receipt, statement, tuple(note or ()), is_last_copy_gone=last_copy_gone)
-        raise typer.Exit(print_result(result, as_json=as_json))
-    raise typer.Exit(_verify_with_history(source, receipt, statement, note or (), as_json=as_json))
+        return write_short_statement(source, receipt, statement, tuple(note or ()), is_last_copy_gone=last_copy_gone)
+    return _verify_with_history(source, receipt, statement, note or ())
 
 
 def _check_statement_options(
@@ -191,8 +195,8 @@ def _check_statement_options(
 
 
 def _verify_with_history(
-    source: DomainDocumentLocation, file: Path, statement: Path | None, notes: Sequence[str], *, as_json: bool
-) -> int:
+    source: DomainDocumentLocation, file: Path, statement: Path | None, notes: Sequence[str]
+) -> Result:
     from keystead.admin.domain.shred_receipts import verify_receipt, verify_short_statement
     from keystead.admin.erasure.claims import find_claims
     from keystead.admin.erasure.verification import find_record_reader
@@ -200,7 +204,5 @@ def _verify_with_history(
 
     reader = find_record_reader()
     if statement is None and is_short_statement_file(file):
-        return verify_short_statement(source, file, reader, as_json=as_json)
-    return verify_receipt(
-        source, file, statement=statement, notes=notes, find_claims=find_claims, fetch_record=reader, as_json=as_json
-    )
+        return verify_short_statement(source, file, reader)
+    return verify_receipt(source, file, statement=statement, notes=notes, find_claims=find_claims, fetch_record=reader)

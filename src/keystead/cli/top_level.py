@@ -191,13 +191,11 @@ def check_health(
 @app.command("identify")
 def print_module_fingerprint(
     address: Annotated[str, typer.Argument(help="Address of the module, such as unix:run/module-1.sock.")],
-    *,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Print a security module's fingerprint, so that you can compare it with the one in the module's log."""
     from keystead.admin.provision.modules import show_fingerprint
 
-    raise typer.Exit(show_fingerprint(address, as_json=as_json))
+    return show_fingerprint(address)
 
 
 @app.command("take-over")

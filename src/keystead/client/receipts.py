@@ -21,9 +21,10 @@ from keystead.core.keys.erasure_text import Claims, format_day
 from keystead.core.keys.receipt import ShreddingReceiptBody
 from keystead.core.text import decode_text
 from keystead.host.advice import format_remote_command
-from keystead.host.terminal import ExitStatus, print_json, print_lines
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import DomainId
 from keystead.output.formatting import format_time
+from keystead.output.result import Result
 from keystead.primitives import presence
 from keystead.primitives.digest import format_fingerprint
 
@@ -206,8 +207,8 @@ def verify_statement_file(path: Path, domain: str) -> statements.VerifiedStateme
         return statements.verify_statement(read_statement(path), domain_id)
 
 
-def verify_offline(path: Path, domain: str | None, fingerprint: str | None, *, as_json: bool) -> int:
-    """Verify a statement of any format against each given value, and print it; raises OperatorError."""
+def verify_offline(path: Path, domain: str | None, fingerprint: str | None) -> Result:
+    """Verify a statement of any format against each given value; raises OperatorError."""
     is_short = is_short_statement_file(path)
     if fingerprint is None:
         if is_short or domain is None:
@@ -216,14 +217,14 @@ def verify_offline(path: Path, domain: str | None, fingerprint: str | None, *, a
             )
             advice = f"add {option}, from a source that you trust and not from whoever brought the file"
             raise errors.UsageError(f"this statement proves nothing without the operator's {what}", advice)
-        return print_statement(verify_statement_file(path, domain), as_json=as_json)
+        return _report_statement(verify_statement_file(path, domain))
     pin, domain_id = parse_fingerprint(fingerprint), None if domain is None else parse_domain_id(domain)
     advice = "check the published values, which differ for each region. The fingerprint changes with the modules"
     with explain_refusal(path, advice):
         content = read_statement(path)
         if is_short:
-            return print_short_statement(_verify_short_statement(content, pin, domain_id), as_json=as_json)
-        return print_statement(_verify_history_with_fingerprint(content, pin, domain_id), as_json=as_json)
+            return report_short_statement(_verify_short_statement(content, pin, domain_id))
+        return _report_statement(_verify_history_with_fingerprint(content, pin, domain_id))
 
 
 def _verify_short_statement(content: bytes, fingerprint: bytes, domain: bytes | None) -> short_statement.ShortStatement:
@@ -246,37 +247,30 @@ def _verify_history_with_fingerprint(
     return statement
 
 
-def print_short_statement(
-    statement: short_statement.ShortStatement, key_record: RecordCheck = _NO_RECORD, *, as_json: bool
-) -> int:
-    """Print a verified statement of format 3; return WAITING if the erasure is not complete."""
+def report_short_statement(statement: short_statement.ShortStatement, key_record: RecordCheck = _NO_RECORD) -> Result:
+    """Return a verified statement of format 3, and WAITING if the erasure is not complete."""
     report = msgspec.structs.replace(build_short_report(statement), key_record=key_record)
-    if as_json:
-        print_json(report)
-    else:
-        print_lines("The statement is verified, apart from what the operator claims. It says:", *report.statement)
-    return ExitStatus.DONE if statement.summary.is_complete else ExitStatus.WAITING
+    return Result(
+        report=report,
+        lines=["The statement is verified, apart from what the operator claims. It says:", *report.statement],
+        status=ExitStatus.DONE if statement.summary.is_complete else ExitStatus.WAITING,
+    )
 
 
-def print_statement(statement: statements.VerifiedStatement, *, as_json: bool) -> int:
-    """Print a verified statement; return WAITING if the erasure is not complete."""
+def _report_statement(statement: statements.VerifiedStatement) -> Result:
     report = build_report(statement.body, statement.newest_state, statement.state_of_signers)
     lines = statements.format_statement(statement)
     fingerprints = {version: format_fingerprint(digest) for version, digest in statement.fingerprints.items()}
-    if as_json:
-        fields = msgspec.structs.asdict(report) | {"key_record": _NO_RECORD}
-        fields |= {"statement": lines, "unverified_notes": statement.notes}
-        fields["statement_fingerprints"] = [
-            {"since_version": version, "value": value} for version, value in fingerprints.items()
-        ]
-        if statement.claims is not None:
-            fields["unverified_claims"] = _format_claims(statement.claims)
-        print_json(fields)
-    else:
-        exception = ", apart from its notes" if statement.notes else ""
-        if statement.claims is not None:
-            exception = ", apart from what the operator claims"
-        print_lines(f"The statement is verified{exception}. It says:", *lines, "")
-        for version, value in fingerprints.items():
-            print_lines(f"From version {version}, the domain has the statement fingerprint {value}")
-    return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
+    fields = msgspec.structs.asdict(report) | {"key_record": _NO_RECORD}
+    fields |= {"statement": lines, "unverified_notes": statement.notes}
+    fields["statement_fingerprints"] = [
+        {"since_version": version, "value": value} for version, value in fingerprints.items()
+    ]
+    exception = ", apart from its notes" if statement.notes else ""
+    if statement.claims is not None:
+        fields["unverified_claims"] = _format_claims(statement.claims)
+        exception = ", apart from what the operator claims"
+    text = [f"The statement is verified{exception}. It says:", *lines, ""]
+    for version, value in fingerprints.items():
+        text.append(f"From version {version}, the domain has the statement fingerprint {value}")
+    return Result(report=fields, lines=text, status=ExitStatus.WAITING if report.outstanding else ExitStatus.DONE)

@@ -58,7 +58,7 @@ def _print_line(line: str | Highlight | Table | Fields | Paths) -> None:
     elif isinstance(line, str):
         terminal.print_lines(line)
     elif terminal.is_output_a_terminal():
-        create_console().print(line.text, style="yellow")
+        create_console().print(line.text, style=line.style)
     else:
         terminal.print_lines(line.text)
 

@@ -19,6 +19,7 @@ class Highlight(msgspec.Struct, frozen=True):
     """A line for standard output that a terminal shows in colour."""
 
     text: str
+    style: str = "yellow"
 
 
 class Table(msgspec.Struct, frozen=True):

@@ -220,7 +220,7 @@ def test_a_statement_outlives_a_healing_rotation_and_says_when_the_last_copy_is_
     host.set_up_backups()
     host.run("shred finish --yes")
     host.run("rotation begin")
-    assert "healed     yes" in host.run("rotation status")
+    assert "renewed    yes" in host.run("rotation status")
     host.run("backup setup --to target --keep 1 --keep-days 0")
     host.run("backup now")
     wait_until(lambda: len(json.loads(host.run("backup list --json"))) == 1)

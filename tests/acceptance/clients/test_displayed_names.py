@@ -41,7 +41,7 @@ def test_a_key_is_found_by_its_name_alias_id_and_arn(run, name: str, tmp_path: P
     for key in (name, f"alias/{name}", arn.rpartition("/")[2], arn):
         assert name in run(f"key list {key}")
         run(f"policy explain policy --principal root --action kms:Decrypt --key {key}")
-        assert f"{arn} is not damaged" in run(f"domain request discard-damaged {key}", ExitStatus.NOT_FOUND)
+        assert f"not damaged: {key}" in run(f"domain request discard-damaged {key}")
     assert "no key matches" in run("key list alias/misspelled")
 
 

@@ -79,7 +79,7 @@ def test_a_copy_opens_the_new_domain_key_only_until_the_advice_is_followed(host)
     assert list_openers_of_newest_key(copy, host.data) == MODULES
     assert "left out   module-1, module-2: not renewed" in host.run("rotation status").stdout
 
-    host.run(message.partition("to heal: keystead ")[2].replace("TARGET", "target"))
+    host.run(message.partition("to prevent that: keystead ")[2].replace("TARGET", "target"))
     earlier = host.encrypt()
     host.run("domain request --output unsigned.request renew-holder unix:run/module-1.sock")
     copy_with_offer = host.keep_copy("copy-with-offer")
@@ -87,12 +87,12 @@ def test_a_copy_opens_the_new_domain_key_only_until_the_advice_is_followed(host)
     assert list_openers_of_newest_key(copy, host.data) == []
     assert list_openers_of_newest_key(copy_with_offer, host.data) == []
     assert list_openers_of_newest_key(host.keep_copy("present"), host.data) == MODULES
-    assert "healed     yes: copies of module-1, module-2 " in host.run("rotation status").stdout
+    assert "renewed    yes: copies of module-1, module-2 " in host.run("rotation status").stdout
     assert retry_until_success(lambda: host.service.create_client().decrypt(CiphertextBlob=earlier))
 
     host.run(f"{REQUEST} change-parameters --retirement 1s")
     host.run("shred finish --retired-keys --yes")  # two drops, which prune the history
-    assert "healed     unknown" in host.run("rotation status").stdout
+    assert "renewed    unknown" in host.run("rotation status").stdout
 
 
 def test_only_a_whole_quorum_heals_at_once_or_by_hand(host):
@@ -130,7 +130,7 @@ def test_nothing_is_renewed_without_a_backup_of_the_root_secrets_or_beside_a_run
     assert re.search("no full backup was stored|backups do not work", refusal)
     assert read_rotation(host.data)["number"] == 1
     advised = re.search("if the answer is yes, run: keystead (.*)", refusal)[1]
-    assert "healed     no" in host.run(advised, ExitStatus.WAITING).stdout
+    assert "renewed    no" in host.run(advised, ExitStatus.WAITING).stdout
     host.run("rotation pause")
     (host.folder / "unmounted").rename(host.folder / "target")
     assert DomainOperator(host.service).state.members == members

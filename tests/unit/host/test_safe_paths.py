@@ -98,7 +98,7 @@ def test_no_private_key_is_made_where_another_user_could_replace_it(
     """The domain would list another user's key as an operator."""
     give_to_another_user(tmp_path, monkeypatch)
     with pytest.raises(ForbiddenError, match="someone else could replace"):
-        generate_key(tmp_path / "ada", "", as_json=False)
+        generate_key(tmp_path / "ada", "")
     assert not list(tmp_path.iterdir())
 
 

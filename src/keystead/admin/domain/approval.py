@@ -14,7 +14,7 @@ import msgspec
 from keystead.admin.domain import files, requests, signing
 from keystead.core.domain import change_request
 from keystead.core.domain.change_preview import format_request_kind
-from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ChangeRequest, DomainChange, OperatorSignature
+from keystead.core.domain.change_request import SSHSIG_NAMESPACE, DomainChange, OperatorSignature
 from keystead.core.domain.fingerprints import FingerprintCheck
 from keystead.core.domain.state import derive_operator_id
 from keystead.errors import ForbiddenError, SignatureError, UsageError
@@ -24,7 +24,6 @@ from keystead.host.system import HostClock
 from keystead.host.terminal import print_message
 from keystead.output.result import Remark
 from keystead.persistence.domain.domain_directory import DomainDirectory
-from keystead.primitives import presence
 from keystead.primitives.openssh import read_signer_public_key, verify_sshsig
 
 _REQUEST_LIFETIME_MS: Final = 7 * 24 * 60 * 60 * 1000
@@ -115,10 +114,10 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
         state = domain.state
         request = requests.build_request(domain, change, _REQUEST_LIFETIME_MS)
         file = Path(f"{file_prefix}{state.version + 1}-{format_request_kind(request.kind)}{files.REQUEST_SUFFIX}")
-        saved = _find_saved_request(file, request)
+        saved = files.find_saved_request(file, request, HostClock().now())
         preview = requests.preview_request(domain, request)
         print_message(f"signing: {preview.summary}")
-        approved = self.sign(saved or change_request.CODEC.encode(request))
+        approved = self.sign(change_request.CODEC.encode(saved or request))
         # A command for several regions has the keys of all their operators.
         if own := tuple(entry for entry in approved.signatures if entry.operator in state.operators_by_id):
             approved = msgspec.structs.replace(approved, signatures=own)
@@ -126,15 +125,6 @@ class Approval(msgspec.Struct, frozen=True, kw_only=True):
         if not progress.has_quorum:
             if saved is None:
                 files.write_new_file(file, approved.request, advice="run the command in another directory")
-            requests.print_signers(state, progress)
+            print_message(requests.describe_signers(state, progress))
             raise SignaturesMissingError(file)
         return approved
-
-
-def _find_saved_request(file: Path, wanted: ChangeRequest) -> bytes | None:
-    """Return the request that an earlier run wrote, if it is still valid and makes exactly the wanted change."""
-    if not presence.exists(file):
-        return None
-    encoded, saved = files.read_request(file)
-    is_same = (saved.domain, saved.predecessor, saved.change) == (wanted.domain, wanted.predecessor, wanted.change)
-    return encoded if is_same and HostClock().now() < saved.expires <= wanted.expires else None

@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from keystead.admin.domain.goals import MIN_ID_PREFIX_DIGITS
 from keystead.admin.domain.peers import LocalServicesClient
 from keystead.core.domain import change_preview, change_request, quorum, rule_syntax
 from keystead.core.domain.changes import could_removal_lose_hsm_keys
@@ -34,8 +35,10 @@ _PUBLIC_KEY_ADVICE: Final = "specify an OpenSSH public key file (.pub)"
 
 
 def find_domain_key(state: DomainState, prefix: str) -> DomainKeyId:
-    """Return the ID of the domain key that matches a hexadecimal prefix."""
+    """Return the ID of the domain key that matches a hexadecimal prefix, or else that of a dropped one."""
     matches = [entry.id for entry in state.domain_keys if prefix and entry.id.hex().startswith(prefix.lower())]
+    if not matches and len(prefix) >= MIN_ID_PREFIX_DIGITS:
+        matches = [entry.id for entry in state.dropped if entry.id.hex().startswith(prefix.lower())]
     if len(matches) != 1:
         raise FormatError(f"{prefix!r} matches {'several domain keys' if matches else 'no domain key'}")
     return DomainKeyId(matches[0])
@@ -186,9 +189,10 @@ def _find_successors(
     for old_name, new_name in replacements.items():
         old, new = (rule_syntax.find_operator(name, state.operators).id for name in (old_name, new_name))
         affected = [option for option, rule in by_option.items() if old in quorum.iter_operators(rule)]
-        if not affected:
+        with_new = [option for option, rule in by_option.items() if new in quorum.iter_operators(rule)]
+        if not affected and not with_new:
             raise FormatError(f"no quorum rule names {old_name}")
-        if with_both := [option for option in affected if new in quorum.iter_operators(by_option[option])]:
+        if with_both := [option for option in affected if option in with_new]:
             raise ForbiddenError(
                 f"a quorum rule names both {old_name} and {new_name}, and nobody can count twice",
                 f"choose another successor, or use --keep and write these without {old_name}: {', '.join(with_both)}",
@@ -251,10 +255,12 @@ def build_change_to_drop_domain_key(
 
     Raises ForbiddenError if customer keys may exist only in the HSMs of those modules, unless ``loses_keys`` is true.
     """
+    dropping = find_domain_key(state, key)
+    if state.find_domain_key(dropping) is None:  # dropped already, so no module is asked for a new key
+        return change_request.DropDomainKey(dropping, (), ())
     parked = frozenset(find_module_id(state, name) for name in park)
     if parked:
         require_no_hsm_key_loss(state, parked, loses_keys=loses_keys)
-    dropping = find_domain_key(state, key)
     offers = peers.collect_offers(dropping)
     for member in state.members:
         if member.role is MemberRole.ACTIVE and member.id not in parked and member.id not in offers:
@@ -280,10 +286,11 @@ def build_change_to_renew_sealing_key(
 
 def build_change_to_abandon_token(
     state: DomainState, peers: LocalServicesClient, token: str | None, lost: Sequence[str]
-) -> change_request.AbandonPendingDomainToken:
+) -> change_request.AbandonPendingDomainToken | str:
     """Return a domain change that cancels a pending domain token: one that is approved but not yet installed.
 
-    ``token`` is the token's hash in hexadecimal. The default is the token that is being installed.
+    ``token`` is the token's hash in hexadecimal. The default is the token that is being installed. If there is
+    none, a sentence says so.
 
     ``lost`` lists the modules to declare destroyed. If the pending token would add one of them, the domain does not
     list that module yet, so its ID is queried from the coordinator.
@@ -294,6 +301,8 @@ def build_change_to_abandon_token(
         raise FormatError(
             f"--token must be a hash in hexadecimal, not {token!r}; omit it to cancel the pending change"
         ) from None
+    if successor is None:
+        return "no change is being installed, so there is none to abandon"
     ids = {_find_lost_module(state, peers, name) for name in lost}
     return change_request.AbandonPendingDomainToken(successor, tuple(sorted(ids)))
 
@@ -312,15 +321,17 @@ def _find_lost_module(state: DomainState, peers: LocalServicesClient, name: str)
 
 def build_change_to_discard_damaged_data(
     peers: LocalServicesClient, keys: Sequence[str]
-) -> change_request.DiscardDamagedKeys:
+) -> change_request.DiscardDamagedKeys | str:
     """Return a domain change that deletes the undecryptable parts of the given customer keys.
 
-    Raises NotFoundError if one of the keys is not damaged.
+    If none of them is damaged, a sentence says so. Raises NotFoundError for an unknown key.
     """
     limit = change_request.MAX_KEYS_PER_DISCARD
     if len(keys) > limit:
         raise UsageError(f"{len(keys)} keys are too many for one request", f"name at most {limit}")
-    damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damage_in_key_record, keys)}
+    damage_by_key = {damaged.key: damaged for damaged in map(peers.find_damage_in_key_record, keys) if damaged}
+    if not damage_by_key:
+        return f"there is nothing to discard, because these keys are not damaged: {', '.join(keys)}"
     return change_request.DiscardDamagedKeys(tuple(damage_by_key[key] for key in sorted(damage_by_key)))
 
 

@@ -8,6 +8,7 @@ import msgspec
 from keystead.backup.state.verification_cache import open_domain, open_own_domain
 from keystead.client.receipts import parse_domain_id
 from keystead.core.domain import change_request
+from keystead.core.domain.state import DomainState
 from keystead.errors import ForbiddenError, NotFoundError, Refusal, UsageError
 from keystead.host.advice import build_missing_installation_error, format_command, format_remote_command
 from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory
@@ -46,18 +47,32 @@ def read_domain(source: DomainDocumentLocation) -> DomainDirectory:
     return _verify_documents(source.directory, parse_domain_id(source.domain), is_own=False)
 
 
+def list_states(domain: DomainDirectory) -> list[DomainState]:
+    """Return the states that the documents have, oldest first. Pruned versions changed no members or operators."""
+    return [*(before for before, _ in domain.iter_verified_tokens()), domain.state]
+
+
+def find_installed_version(domain: DomainDirectory, request: change_request.ChangeRequest) -> int | None:
+    """Return the version that a request has made, if the documents show one."""
+    if request.predecessor == domain.hash:
+        return None
+    encoded, tokens = change_request.CODEC.encode(request), (token for _, token in domain.iter_verified_tokens())
+    return next(
+        (token.state.version for token in tokens if change_request.CODEC.encode(token.request) == encoded), None
+    )
+
+
 def require_current_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> None:
     """Raise ForbiddenError unless a request was written for this version of this domain."""
     if request.domain != domain.state.domain:
         raise ForbiddenError("the request is for another domain", "use that domain's files, or write a new request")
     if request.predecessor == domain.hash:
         return
-    for _, successor in domain.iter_verified_tokens():
-        if change_request.CODEC.encode(successor.request) == change_request.CODEC.encode(request):
-            raise ForbiddenError(
-                f"this request is already installed, as version {successor.state.version}",
-                f"{format_command('domain', 'history')} shows who signed it, and what has changed since",
-            )
+    if version := find_installed_version(domain, request):
+        raise ForbiddenError(
+            f"this request is already installed, as version {version}",
+            f"{format_command('domain', 'history')} shows who signed it, and what has changed since",
+        )
     raise ForbiddenError(
         f"the request is not for version {domain.state.version} of the domain",
         "if the domain has changed since the request was written, write a new request; "

@@ -6,10 +6,12 @@ too.
 
 import errno
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.core.domain import change_request
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, ChangeRequest, OperatorSignature
@@ -17,13 +19,13 @@ from keystead.core.domain.state import derive_operator_id
 from keystead.core.encoding import MAX_DOCUMENT_BYTES, DocumentCodec
 from keystead.core.key_text import normalize_key
 from keystead.core.text import decode_text
-from keystead.errors import ForbiddenError, FormatError, NotFoundError
+from keystead.errors import ForbiddenError, FormatError, NotFoundError, OperatorError, Refusal
 from keystead.host import safe_paths
 from keystead.host.advice import format_command
 from keystead.host.output_file import PRIVATE_FILE_MODE, PUBLIC_FILE_MODE, create_output_file
 from keystead.host.small_files import read_small_file
 from keystead.primitives import presence
-from keystead.primitives.openssh import armor, dearmor, read_signer_public_key
+from keystead.primitives.openssh import OperatorPublicKey, dearmor, read_signer_public_key, verify_sshsig
 
 REQUEST_SUFFIX: Final = ".request"
 SIGNATURE_SUFFIX: Final = ".sig"
@@ -51,9 +53,23 @@ def read_signatures(paths: Sequence[Path]) -> tuple[OperatorSignature, ...]:
     return tuple(_read_signature(path) for path in paths)
 
 
-def write_signature(path: Path, signature: bytes) -> None:
-    """Write a signature in the format of ``ssh-keygen -Y sign``; raises OperatorError if the file exists."""
-    write_output(path, armor(signature).encode())
+def has_signature(path: Path, request: bytes, signer: OperatorPublicKey) -> bool:
+    """Return whether a file has this operator's signature of a request. A FIDO key never signs the same bytes twice."""
+    with suppress(OperatorError, Refusal):
+        if presence.is_file(path):
+            verify_sshsig(signer, SSHSIG_NAMESPACE, request, _read_signature(path).signature)
+            return True
+    return False
+
+
+def find_saved_request(file: Path, wanted: ChangeRequest, now: int) -> ChangeRequest | None:
+    """Return the request that an earlier run wrote, if it is still valid and makes exactly the wanted change."""
+    with suppress(OperatorError):
+        if presence.is_file(file):
+            _, saved = read_request(file)
+            is_same = replace(saved, expires=wanted.expires, nonce=wanted.nonce) == wanted
+            return saved if is_same and now < saved.expires <= wanted.expires else None
+    return None
 
 
 def write_secret(path: Path, content: bytes) -> None:
@@ -61,9 +77,12 @@ def write_secret(path: Path, content: bytes) -> None:
     write_new_file(safe_paths.resolve_private_directory(path.parent) / path.name, content, PRIVATE_FILE_MODE)
 
 
-def write_output(path: Path, content: bytes) -> None:
-    """Write a new file for a command that has the option ``--output``; raises OperatorError if the file exists."""
-    write_new_file(path, content, advice="choose another file with --output")
+def write_output(path: Path, content: bytes, advice: str = "choose another file with --output") -> bool:
+    """Write a new file; return False if it has this content already. Raises OperatorError if it has another."""
+    if presence.is_file(path) and path.stat().st_size == len(content) and read_document(path, len(content)) == content:
+        return False
+    write_new_file(path, content, advice=advice)
+    return True
 
 
 def write_new_file(

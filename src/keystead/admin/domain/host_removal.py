@@ -6,16 +6,18 @@ declares one host lost while another is lost too would therefore wait forever an
 
 import asyncio
 from collections.abc import Collection, Sequence
+from itertools import chain
 from pathlib import Path
 from typing import Final, TypeGuard
 
 from keystead.admin.common.monitoring import query_first_process
 from keystead.admin.domain.changes import require_no_hsm_key_loss
+from keystead.admin.domain.documents import list_states
 from keystead.core.domain import change_request, hosts
 from keystead.core.domain.change_preview import format_request_kind, format_short_id
 from keystead.core.domain.change_request import DomainChange, RemoveHost, RemoveMember
 from keystead.core.domain.genesis import verify_genesis_document
-from keystead.core.domain.state import DomainState, Member, MemberRole
+from keystead.core.domain.state import DomainState, Member, MemberRole, Permission
 from keystead.core.domain.succession import verify_next_domain_token
 from keystead.core.failures import FailureCode
 from keystead.errors import ForbiddenError, FormatError, PeerUnavailable, Refusal, UnreachableError
@@ -35,6 +37,12 @@ def read_host_history(domain: DomainDirectory) -> hosts.HostHistory:
     """Return how each module and service joined the domain, according to its verified documents."""
     changes = (successor.request.change for _, successor in domain.iter_verified_tokens())
     return hosts.build_host_history(verify_genesis_document(domain.genesis), changes)
+
+
+def list_removed_hosts(domain: DomainDirectory) -> set[str]:
+    """Return the names of the hosts that the domain has had, and has no longer."""
+    links = [state.get_operators_with_permission(Permission.LINK).values() for state in list_states(domain)]
+    return {link.name for link in chain(*links)} - {link.name for link in links[-1]}
 
 
 def build_change_to_remove_hosts(

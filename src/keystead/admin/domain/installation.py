@@ -5,11 +5,13 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from keystead.admin.domain import documents, files, host_removal, peers, signing
-from keystead.admin.domain.other_regions import warn_of_remaining_operator
+from msgspec.structs import replace
+
+from keystead.admin.domain import documents, files, goals, host_removal, peers, signing
+from keystead.admin.domain.other_regions import describe_remaining_operator
 from keystead.admin.domain.revived_keys import read_revived_keys
 from keystead.admin.domain.statement_fingerprint import describe_new_fingerprint
-from keystead.admin.domain.trust_advice import warn_of_remaining_tls_keys
+from keystead.admin.domain.trust_advice import describe_remaining_tls_keys
 from keystead.backup.state import copy_mark
 from keystead.core.domain import approval, change_request, rule_syntax, state
 from keystead.core.domain.change_preview import compute_domain_state_after_change
@@ -30,16 +32,16 @@ from keystead.errors import (
 from keystead.host import service_names, system, terminal
 from keystead.host.advice import format_command
 from keystead.host.exit_status import ExitStatus
-from keystead.output.printing import print_result
 from keystead.output.result import Remark, Result
+from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.clients import coordinator_client
 from keystead.transport.unix import UnixNetwork
 
 
 def install_request_file(
-    data: Path, request: Path, signatures: Sequence[Path], key: Path | None, module: str | None, *, as_json: bool
-) -> int:
+    data: Path, request: Path, signatures: Sequence[Path], key: Path | None, module: str | None
+) -> Result:
     """Read a domain change request from a file, and apply the change to the domain.
 
     If no signature files are given, the file must be an approved request, which includes the signatures. ``module`` is
@@ -54,6 +56,8 @@ def install_request_file(
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
     try:
         decoded = change_request.CODEC.decode(approved.request)
+        if done := _describe_installed_request(domain, decoded):
+            return add_remaining_steps(done, decoded.change, data)
         documents.require_current_request(domain, decoded)
         now = system.HostClock().now()
         progress = approval.compute_approval_progress(domain.state, domain.hash, decoded, approved, now)
@@ -68,25 +72,38 @@ def install_request_file(
             f"the request cannot be installed: it lacks signatures, because it needs {rules}",
             f"add signatures, and repeat this command with all of them; these operators can sign: {', '.join(names)}",
         )
-    return install_approved_request(data, approved, submitter, module, as_json=as_json)
+    return install_approved_request(data, approved, submitter, module)
+
+
+def _describe_installed_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> Result | None:
+    if version := documents.find_installed_version(domain, request):
+        line = f"this request is already installed, as version {version}"
+        if version < domain.state.version:
+            line += f"; {format_command('domain', 'history')} shows what has changed since"
+        return Result(report={"installed": version}, changed=False, lines=[line])
+    # The token of a rotation may be pruned, or another request may have made the same change.
+    if request.domain == domain.state.domain and (line := goals.describe_reached_goal(domain.state, request.change)):
+        return Result(report={"installed": domain.state.version}, changed=False, lines=[line])
+    return None
 
 
 def install_approved_request(
     data: Path,
     approved: change_request.ApprovedRequest,
     key: OperatorKey,
-    module: str | None,
-    *,
-    as_json: bool,
+    module: str | None = None,
     timeout_seconds: float | None = None,
-) -> int:
-    """Install an approved request and print the result. Changes the working directory; raises TimeoutError."""
-    status = print_result(apply_approved_request(data, approved, key, module, timeout_seconds), as_json=as_json)
-    change = change_request.CODEC.decode(approved.request).change
-    warn_of_remaining_tls_keys(change, Path.cwd())
-    if isinstance(change, change_request.RemoveOperator) and warn_of_remaining_operator(Path.cwd(), change):
-        return status or ExitStatus.WAITING
-    return status
+) -> Result:
+    """Install an approved request, and say what it leaves to do. Changes the working directory; raises TimeoutError."""
+    result = apply_approved_request(data, approved, key, module, timeout_seconds)
+    return add_remaining_steps(result, change_request.CODEC.decode(approved.request).change, Path.cwd())
+
+
+def add_remaining_steps(result: Result, change: change_request.DomainChange, data: Path) -> Result:
+    """Add what an installed change cannot do by itself."""
+    elsewhere = describe_remaining_operator(data, change) if isinstance(change, change_request.RemoveOperator) else []
+    remarks = [*result.remarks, *describe_remaining_tls_keys(change, data), *elsewhere]
+    return replace(result, remarks=remarks, status=ExitStatus.WAITING if elsewhere else result.status)
 
 
 def apply_approved_request(
@@ -135,7 +152,7 @@ def apply_approved_request(
             remarks += _describe_offline_members()
     except (PeerUnavailable, Refusal) as error:
         raise _build_installation_error(change, error) from None
-    return Result(report=report, lines=[line, *details], remarks=remarks)
+    return Result(report=report, changed=True, lines=[line, *details], remarks=remarks)
 
 
 def _predict_new_fingerprint(request: change_request.ChangeRequest) -> list[Remark]:

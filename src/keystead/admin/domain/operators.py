@@ -1,6 +1,9 @@
 """``keystead operator``: shows and signs domain change requests, and combines their signatures."""
 
+import os
+import stat
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -8,17 +11,20 @@ from typing import NamedTuple
 import msgspec
 
 from keystead.admin.domain import files, requests, signing
-from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
+from keystead.admin.domain.documents import DomainDocumentLocation, list_states, read_domain
 from keystead.core.domain import approval, change_request, rule_syntax
 from keystead.core.domain.backup_secrets import collect_recovery_member_ids
 from keystead.core.domain.change_request import SSHSIG_NAMESPACE, ApprovedRequest, RecoverDomain
 from keystead.core.domain.fingerprints import compute_document_fingerprint, list_fingerprints_to_compare
 from keystead.core.domain.state import DomainState, MemberRole
 from keystead.errors import OperatorError, UsageError
+from keystead.host.output_file import PRIVATE_FILE_MODE
 from keystead.host.questions import require_yes
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.terminal import ExitStatus, print_message
 from keystead.output.formatting import format_command
-from keystead.primitives.openssh import OperatorKey, read_signer_public_key
+from keystead.output.printing import print_result
+from keystead.output.result import Remark, Result
+from keystead.primitives.openssh import OperatorKey, armor, read_signer_public_key
 from keystead.primitives.randomness import SystemRandomness
 
 
@@ -51,19 +57,15 @@ class Review(NamedTuple):
     """Whether the user has agreed in advance to sign without them."""
 
 
-def show_request(source: DomainDocumentLocation, request: Path, *, as_json: bool) -> int:
+def show_request(source: DomainDocumentLocation, request: Path) -> Result:
     """Print what a request changes."""
     domain = read_domain(source)
     _, decoded = files.read_request(request)
     report = requests.build_request_report(domain.state, decoded, requests.preview_request(domain, decoded))
-    if as_json:
-        print_json(report)
-    else:
-        requests.print_request(report)
-    return ExitStatus.DONE
+    return Result(report=report, lines=requests.describe_request(report))
 
 
-def sign_request(request: Path, key: SigningKey, output: Path | None, review: Review, *, as_json: bool) -> int:
+def sign_request(request: Path, key: SigningKey, output: Path | None, review: Review) -> Result:
     """Show what a request changes, and sign those same bytes with a key file or a key in ssh-agent."""
     encoded, decoded = files.read_request(request)
     if key.file is not None and key.in_agent is None:
@@ -73,22 +75,24 @@ def sign_request(request: Path, key: SigningKey, output: Path | None, review: Re
     else:
         raise UsageError("signing needs exactly one key", "pass either --key or --agent")
     changes = _review_request(decoded, review)
-    if changes is not None and not as_json:
-        requests.print_request(changes)
+    # The operator must see this before a passphrase or a touch is asked for.
+    if changes is not None:
+        print_result(Result(lines=requests.describe_request(changes)))
     else:
-        summary = () if changes is None else (changes.what, *changes.warnings)
-        print_message(f"signing the request {compute_document_fingerprint(encoded)}", *summary)
+        print_message(f"signing the request {compute_document_fingerprint(encoded)}")
         for comparison in list_fingerprints_to_compare(decoded.change):
             print_message(requests.format_fingerprint_instruction(comparison))
     signature = sign(encoded)
+    signer = read_signer_public_key(SSHSIG_NAMESPACE, signature)
     target = output or files.append_suffix(request, files.SIGNATURE_SUFFIX)
-    files.write_signature(target, signature)
-    if as_json:
-        signer = read_signer_public_key(SSHSIG_NAMESPACE, signature).to_line()
-        print_json({"signature": str(target), "signer": signer, "changes": changes})
+    is_new = not files.has_signature(target, encoded, signer) and files.write_output(target, armor(signature).encode())
     words = ("operator", "gather") if _may_recover(decoded) else ("domain", "install")
-    print_message(f"signed: {target}; next, with the signatures of a quorum: {format_command(*words, request, target)}")
-    return ExitStatus.DONE
+    step = f"next, with the signatures of a quorum: {format_command(*words, request, target)}"
+    return Result(
+        report={"signature": str(target), "signer": signer.to_line(), "changes": changes},
+        changed=is_new,
+        headlines=[Remark(f"{'' if is_new else 'already '}signed: {target}; {step}")],
+    )
 
 
 def _may_recover(request: change_request.ChangeRequest) -> bool:
@@ -118,9 +122,9 @@ def _review_request(request: change_request.ChangeRequest, review: Review) -> re
 
 
 def gather_signatures(
-    source: DomainDocumentLocation, request: Path, signatures: list[Path], output: Path | None, *, as_json: bool
-) -> int:
-    """Write a file that bundles a change request with its operators' signatures, and return the exit status.
+    source: DomainDocumentLocation, request: Path, signatures: list[Path], output: Path | None
+) -> Result:
+    """Write a file that bundles a change request with its operators' signatures.
 
     If the signatures do not form a quorum yet, no file is written and the status is ``ExitStatus.WAITING``.
     """
@@ -129,38 +133,52 @@ def gather_signatures(
     approved = ApprovedRequest(encoded, change_request.deduplicate_signatures(files.read_signatures(signatures)))
     progress = requests.check_approval(domain, approved)
     target = output or files.append_suffix(request, files.APPROVED_REQUEST_SUFFIX)
-    if progress.has_quorum:
-        files.write_output(target, change_request.APPROVED_REQUEST_CODEC.encode(approved))
-    if as_json:
-        print_json(build_quorum_report(domain.state, progress, target))
-    requests.print_signers(domain.state, progress)
+    report = build_quorum_report(domain.state, progress, target)
+    remarks = [Remark(requests.describe_signers(domain.state, progress))]
     if not progress.has_quorum:
-        return ExitStatus.WAITING
+        return Result(report=report, changed=False, headlines=remarks, status=ExitStatus.WAITING)
+    is_new = files.write_output(target, change_request.APPROVED_REQUEST_CODEC.encode(approved))
     install_command = format_command("domain", "install", target, data=source.data)
     finish_command = format_command("recovery", "finish", target, "MEDIUM", data=source.data)
-    on_media = collect_recovery_member_ids([domain.state, *(before for before, _ in domain.iter_verified_tokens())])
+    on_media = collect_recovery_member_ids(list_states(domain))
     sources = domain.state.active_member_ids
     if isinstance(decoded.change, RecoverDomain):
         # Only a member that stays, and is active afterwards, can pass the domain keys on.
         active = {member.id for member in decoded.change.members if member.role is MemberRole.ACTIVE}
         sources = frozenset(active & domain.state.members_by_id.keys())
     is_recovering = sources <= on_media
-    print_message(f"approved: {target}; next: {finish_command if is_recovering else install_command}")
+    step = finish_command if is_recovering else install_command
+    remarks.append(Remark(f"{'' if is_new else 'already '}approved: {target}; next: {step}"))
     if isinstance(decoded.change, RecoverDomain) and not is_recovering and sources & on_media:
-        print_message(f"if no module is left to install it: {finish_command}")
-    return ExitStatus.DONE
+        remarks.append(Remark(f"if no module is left to install it: {finish_command}"))
+    return Result(report=report, changed=is_new, headlines=remarks)
 
 
-def generate_key(key: Path, comment: str, *, as_json: bool) -> int:
-    """Generate an operator key pair, and write it in OpenSSH format."""
-    generated = OperatorKey.generate(SystemRandomness(), comment)
-    files.write_secret(key, generated.dump())
-    files.write_new_file(files.append_suffix(key, ".pub"), f"{generated.openssh_public_key}\n".encode())
-    fingerprint = compute_document_fingerprint(generated.public_key.to_wire())
-    if as_json:
-        print_json({"key": str(key), "public": generated.openssh_public_key, "fingerprint": fingerprint})
-    print_message(f"created {key} and {key}.pub; its fingerprint is {fingerprint}")
-    return ExitStatus.DONE
+def generate_key(file: Path, comment: str) -> Result:
+    """Generate an operator key pair, and write it in OpenSSH format. The key of an earlier run is kept."""
+    earlier = _find_generated_key(file, comment)
+    key = earlier or OperatorKey.generate(SystemRandomness(), comment)
+    if earlier is None:
+        files.write_secret(file, key.dump())
+    public = f"{key.openssh_public_key}\n".encode()
+    has_new_public_file = files.write_output(files.append_suffix(file, ".pub"), public, "choose another file")
+    fingerprint = compute_document_fingerprint(key.public_key.to_wire())
+    verdict = f"{file} already exists, so no new key was created" if earlier else f"created {file} and {file}.pub"
+    return Result(
+        report={"key": str(file), "public": key.openssh_public_key, "fingerprint": fingerprint},
+        changed=earlier is None or has_new_public_file,
+        headlines=[Remark(f"{verdict}; its fingerprint is {fingerprint}")],
+    )
+
+
+def _find_generated_key(file: Path, comment: str) -> OperatorKey | None:
+    """Return the key in a file that only this user can read, if it has this comment."""
+    with suppress(OSError, OperatorError):
+        status = file.lstat()
+        if (status.st_uid, status.st_mode) == (os.geteuid(), stat.S_IFREG | PRIVATE_FILE_MODE):
+            key = signing.load_key(file)
+            return key if key.openssh_public_key.split(maxsplit=2)[2:] in ([comment], comment.split()) else None
+    return None
 
 
 def build_quorum_report(state: DomainState, progress: approval.ApprovalProgress, target: Path) -> QuorumReport:

@@ -6,12 +6,12 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.core.domain.change_request import RemoveOperator
 from keystead.host.advice import format_command
 from keystead.host.data_directory import read_host_installations
-from keystead.host.terminal import print_message
 from keystead.identifiers import OperatorId
+from keystead.output.result import Remark
 
 
-def warn_of_remaining_operator(data: Path, removal: RemoveOperator) -> bool:
-    """Name the host's other regions that still list a removed operator's key, and return whether there are any."""
+def describe_remaining_operator(data: Path, removal: RemoveOperator) -> list[Remark]:
+    """Name the host's other regions that still list a removed operator's key."""
     lines = [
         f"{installation.region} still lists it; see {format_command('domain', 'show', data=directory)}"
         for directory, installation in read_host_installations(data).items()
@@ -19,17 +19,15 @@ def warn_of_remaining_operator(data: Path, removal: RemoveOperator) -> bool:
         and read_domain(DomainDocumentLocation(data=directory)).state.find_operator(OperatorId(removal.operator))
         is not None
     ]
-    if lines:
-        print_message("the operator was removed from only one region; repeat that in each of the others", *lines)
-    return bool(lines)
+    text = "the operator was removed from only one region; repeat that in each of the others"
+    return [Remark(text, lines)] if lines else []
 
 
-def warn_of_other_regions(data: Path, limit: str) -> None:
-    """Print ``limit``, which says what holds only in the region of ``data``, if the host has other regions."""
+def describe_other_regions(data: Path, limit: str) -> list[Remark]:
+    """Warn of ``limit``, which says what holds only in the region of ``data``, if the host has other regions."""
     lines = [
         f"not included: {installation.region}; see {format_command('domain', 'show', data=directory)}"
         for directory, installation in read_host_installations(data).items()
         if directory.resolve() != data.resolve()
     ]
-    if lines:
-        print_message(f"warning: {limit}", *lines)
+    return [Remark(f"warning: {limit}", lines)] if lines else []

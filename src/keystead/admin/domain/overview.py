@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import msgspec
 
@@ -15,32 +15,24 @@ from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.errors import PeerUnavailable, UnreachableError
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import ModuleId
-from keystead.output.formatting import create_table, format_elapsed, style_text
-from keystead.output.printing import create_console
+from keystead.output.formatting import format_elapsed
+from keystead.output.result import Highlight, Remark, Result, Table
 from keystead.primitives.digest import format_fingerprint
 from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 
-if TYPE_CHECKING:
-    # Imported only for type annotations.
-    from rich.text import Text  # noqa: TID251
 
-
-def show_domain(source: DomainDocumentLocation, *, as_json: bool) -> int:
-    """Print the newest state of the domain."""
+def show_domain(source: DomainDocumentLocation) -> Result:
+    """Return the newest state of the domain."""
     domain = read_domain(source)
     report = build_state_report(domain.state, domain.hash)
-    if as_json:
-        print_json(report)
-    else:
-        print_state(report)
-    return ExitStatus.DONE
+    return Result(report=report, lines=describe_state(report))
 
 
-def show_domain_status(data: Path, *, as_json: bool) -> int:
-    """Print each member's domain version; return WAITING while a change is pending or a member is missing."""
+def show_domain_status(data: Path) -> Result:
+    """Return each member's domain version, and WAITING while a change is pending or a member is missing."""
     warnings = change_preview.list_state_warnings(read_domain(DomainDocumentLocation(data=data)).state)
     enter_data_directory(data.resolve())
     try:
@@ -52,26 +44,19 @@ def show_domain_status(data: Path, *, as_json: bool) -> int:
             f"the coordinator is not responding: {error}",
             "check that Keystead is running, or read the coordinator's log",
         ) from None
-    if as_json:
-        print_json(report)
-    else:
-        print_status(report, HostClock().now())
-    return ExitStatus.WAITING if report.installing is not None or report.waiting_for else ExitStatus.DONE
+    status = ExitStatus.WAITING if report.installing is not None or report.waiting_for else ExitStatus.DONE
+    return Result(report=report, lines=describe_status(report, HostClock().now()), status=status)
 
 
-def show_history(source: DomainDocumentLocation, *, as_json: bool) -> int:
-    """Print every version of the domain that is not pruned, and mark the gaps."""
+def show_history(source: DomainDocumentLocation) -> Result:
+    """Return every version of the domain that is not pruned, and mark the gaps."""
     reports = build_domain_history_entries(read_domain(source).iter_verified_tokens())
-    if as_json:
-        print_json(reports)
-    else:
-        print_history(reports)
-    if any(report.pruned_before for report in reports):
-        print_message(
-            "the pruned versions changed no members, operators, rules or settings; "
-            "to see who approved them, see docs/how-to/bound-the-history.md#see-who-approved-a-pruned-version"
-        )
-    return ExitStatus.DONE
+    pruned = Remark(
+        "the pruned versions changed no members, operators, rules or settings; "
+        "to see who approved them, see docs/how-to/bound-the-history.md#see-who-approved-a-pruned-version"
+    )
+    remarks = [pruned] if any(report.pruned_before for report in reports) else []
+    return Result(report=reports, lines=[_build_history_table(reports)], remarks=remarks)
 
 
 _MAX_PRINTED_DROPPED_KEYS: Final = 20
@@ -118,26 +103,21 @@ def build_state_report(state: DomainState, token: bytes) -> DomainStateReport:
     )
 
 
-def print_state(report: DomainStateReport) -> None:
-    """Print the state in human-readable form."""
-    console = create_console()
-    console.print(f"domain {report.domain}, version {report.version}")
-    console.print(f"statement fingerprint {report.statement_fingerprint}")
+def describe_state(report: DomainStateReport) -> list[str | Highlight]:
+    """Return the state in human-readable form."""
+    text: list[str | Highlight] = [
+        f"domain {report.domain}, version {report.version}",
+        f"statement fingerprint {report.statement_fingerprint}",
+    ]
     for title, lines in report.state.items():
         if lines:
-            console.print()
-            console.print(change_preview.format_heading(title), style="bold")
+            text += ["", Highlight(change_preview.format_heading(title), "bold")]
             omitted = lines[:-_MAX_PRINTED_DROPPED_KEYS] if title == change_preview.DROPPED_KEYS_TITLE else ()
             if omitted:
-                console.print(f"  {len(omitted)} earlier ones, which --json lists")
-            for line in lines[len(omitted) :]:
-                console.print(f"  {line}")
-            for explanation in report.explanations.get(title, ()):
-                console.print(f"  ({explanation})", style="dim")
-    if report.warnings:
-        console.print()
-    for warning in report.warnings:
-        console.print(warning, style="yellow")
+                text.append(f"  {len(omitted)} earlier ones, which --json lists")
+            text += [f"  {line}" for line in lines[len(omitted) :]]
+            text += [Highlight(f"  ({explanation})", "dim") for explanation in report.explanations.get(title, ())]
+    return [*text, "", *map(Highlight, report.warnings)] if report.warnings else text
 
 
 def build_domain_history_entries(
@@ -152,16 +132,15 @@ def build_domain_history_entries(
     return reports
 
 
-def print_history(reports: list[DomainHistoryEntry]) -> None:
-    """Print the versions as a table, oldest first."""
-    table = create_table("version", "change", "signed by", "token made by", "token")
+def _build_history_table(reports: list[DomainHistoryEntry]) -> Table:
+    rows = []
     for report in reports:
         if report.pruned_before:
-            table.add_row(f"{report.version - report.pruned_before} to {report.version - 1}", "pruned", "", "", "")
-        table.add_row(
-            str(report.version), report.kind, ", ".join(report.signed_by), report.issuer, report.token_hash[:16]
+            rows.append((f"{report.version - report.pruned_before} to {report.version - 1}", "pruned", "", "", ""))
+        rows.append(
+            (str(report.version), report.kind, ", ".join(report.signed_by), report.issuer, report.token_hash[:16])
         )
-    create_console().print(table)
+    return Table(("version", "change", "signed by", "token made by", "token"), rows)
 
 
 def _build_domain_history_entry(before: DomainState, successor: succession.VerifiedDomainToken) -> DomainHistoryEntry:
@@ -223,33 +202,31 @@ def build_status_report(status: DomainStatus, warnings: tuple[str, ...]) -> Stat
     )
 
 
-def print_status(report: StatusReport, now: int) -> None:
-    """Print the report in human-readable form."""
-    console = create_console()
+def describe_status(report: StatusReport, now: int) -> list[str | Highlight | Table]:
+    """Return the report in human-readable form."""
     members = [module for module in report.modules if module.name]
     is_confirmed = not any(_is_member_unreachable_or_outdated(member, report.version) for member in members)
-    console.print(f"domain {report.domain[:16]}, version {report.version}{' at every member' if is_confirmed else ''}")
-    waiting = ", ".join(report.waiting_for) or "nobody"
+    lines: list[str | Highlight | Table] = [
+        f"domain {report.domain[:16]}, version {report.version}{' at every member' if is_confirmed else ''}"
+    ]
+    waiting = f"waiting for {', '.join(report.waiting_for) or 'nobody'}"
     if report.installing is not None:
         since = "" if report.begun is None else f" for {format_elapsed(report.begun, now)}"
-        console.print(
-            f"installing version {report.installing} ({report.stage}){since}, waiting for {waiting}", style="yellow"
-        )
+        lines.append(Highlight(f"installing version {report.installing} ({report.stage}){since}, {waiting}"))
     elif report.waiting_for:
-        console.print(f"waiting for {waiting}", style="yellow")
-    table = create_table("module", "id", "version", "state", "progress", "problem")
-    for module in report.modules:
-        version = "" if module.version is None else str(module.version)
-        state = "reachable" if module.reachable else style_text("unreachable", "red")
-        table.add_row(
-            module.name, module.id[:16], version, state, _format_progress(module), _format_problem(module, now)
-        )
-    console.print(table)
+        lines.append(Highlight(waiting))
+    rows = [_build_member_row(module, now) for module in report.modules]
+    lines.append(Table(("module", "id", "version", "state", "progress", "problem"), rows))
     if report.waiting_for:
         retry = "" if report.installing is None else "the installation is retried until it succeeds; "
-        console.print(f"{retry}read the logs of the missing modules")
-    for warning in report.warnings:
-        console.print(warning, style="yellow")
+        lines.append(f"{retry}read the logs of the missing modules")
+    return [*lines, *map(Highlight, report.warnings)]
+
+
+def _build_member_row(member: MemberReport, now: int) -> list[str]:
+    version = "" if member.version is None else str(member.version)
+    state = "reachable" if member.reachable else "unreachable"
+    return [member.name, member.id[:16], version, state, _format_progress(member), _format_problem(member, now)]
 
 
 def _build_member_report(module: ModuleStatus) -> MemberReport:
@@ -271,9 +248,9 @@ def _is_member_unreachable_or_outdated(member: MemberReport, version: int) -> bo
     return not member.reachable or member.version is None or member.version < version
 
 
-def _format_progress(member: MemberReport) -> str | Text:
+def _format_progress(member: MemberReport) -> str:
     if member.waited_for:
-        return style_text("promised, waited for" if member.promised else "waited for", "yellow")
+        return "promised, waited for" if member.promised else "waited for"
     return "installed" if member.installed else "promised" if member.promised else ""
 
 

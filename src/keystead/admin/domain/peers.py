@@ -15,7 +15,6 @@ from keystead.core.protocols.module_session import messages
 from keystead.errors import (
     DeviceUnavailable,
     ForbiddenError,
-    FormatError,
     NoDomain,
     NotAMember,
     NotFoundError,
@@ -100,18 +99,16 @@ class LocalServicesClient:
         """Request a module's signature on the receipt for a destroyed key, or on its summary."""
         return self._call(address, request, messages.ShreddingReceiptResponse)
 
-    def find_damage_in_key_record(self, key: str) -> change_request.DamagedKey:
+    def find_damage_in_key_record(self, key: str) -> change_request.DamagedKey | None:
         """Return the parts of a key's record that a module cannot decrypt. The key is given by name, ID or ARN.
 
-        Raises NotFoundError if the key does not exist or is not damaged, RetiredKey if its domain key is retired, and
-        PeerUnavailable if no module responds.
+        Returns None if there are none. Raises NotFoundError if the key does not exist, RetiredKey if its domain key is
+        retired, and PeerUnavailable if no module responds.
         """
         arn, record = self.read_key_record(key, _suggest_listing_damaged_keys())
         result = self.call_any_module(messages.FindDamage(record), messages.DamagedKeyPartsResponse)
         if result.key is not None and not result.versions:
-            raise NotFoundError(
-                f"{result.key} is not damaged, so there is nothing to discard", _suggest_listing_damaged_keys()
-            )
+            return None
         return change_request.DamagedKey(result.key or arn, result.versions)
 
     def read_key_record(self, key: str, advice: str, *, with_attachments: bool = False) -> tuple[str, KeyRecord]:
@@ -136,18 +133,13 @@ class LocalServicesClient:
             time.sleep(_READINESS_POLL_SECONDS)
         raise PeerUnavailable("the security modules have not heard from a coordinator since they started")
 
-    def fetch_pending_token_hash(self) -> bytes:
-        """Return the token hash of the domain change that the coordinator is rolling out to the modules.
-
-        Raises FormatError if no change is in progress.
-        """
+    def fetch_pending_token_hash(self) -> bytes | None:
+        """Return the token hash of the domain change that the coordinator is rolling out; None if there is none."""
         status = asyncio.run(
             coordinator_client.fetch_status(
                 unix.UnixNetwork(), self._resolve_address(format_socket_address(COORDINATOR_SERVICE))
             )
         )
-        if status.in_flight_hash is None:
-            raise FormatError("no domain change is being installed")
         return status.in_flight_hash
 
     def find_modules(self, name: str) -> list[bytes]:

@@ -1,6 +1,7 @@
 """Creates domain change requests, and validates requests and their signatures."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TypeAlias
 
@@ -10,6 +11,7 @@ from keystead.admin.domain import (
     changes,
     documents,
     files,
+    goals,
     host_removal,
     installation,
     operator_names,
@@ -27,8 +29,12 @@ from keystead.core.domain.change_preview import (
     list_risks_of_removal,
     preview_change,
 )
-from keystead.core.domain.fingerprints import FingerprintCheck, compute_document_fingerprint
-from keystead.core.domain.hosts import EMPTY_HOST_HISTORY
+from keystead.core.domain.fingerprints import (
+    FingerprintCheck,
+    compute_document_fingerprint,
+    list_fingerprints_to_compare,
+)
+from keystead.core.domain.hosts import EMPTY_HOST_HISTORY, group_services_by_host
 from keystead.core.domain.quorum import RequestKind, iter_operators
 from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind, derive_operator_id
 from keystead.errors import (
@@ -43,17 +49,17 @@ from keystead.errors import (
 from keystead.host.questions import require_matching_fingerprints
 from keystead.host.service_names import FIRST_HUMAN_OPERATOR_NAME
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, choose_error_type, print_json, print_message
+from keystead.host.terminal import choose_error_type, print_message
 from keystead.output.formatting import format_command, format_time, parse_duration
 from keystead.output.preview import Preview, announce_preview
-from keystead.output.printing import create_console
+from keystead.output.result import Highlight, Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.randomness import SystemRandomness
 
 _NONCE_BYTES = 16
 _SECTIONS_WITH_RESTRICTIONS = ("operators", "rules", "parameters", "placement")
-ChangeBuilder: TypeAlias = Callable[[DomainState, peers.LocalServicesClient], change_request.DomainChange]
-"""Builds a change from the current state; raises FormatError for a name or ID that is not in the domain."""
+ChangeBuilder: TypeAlias = Callable[[DomainState, peers.LocalServicesClient], change_request.DomainChange | str]
+"""Builds a change from the current state, or says why none is needed; raises FormatError for an unknown name or ID."""
 
 
 class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,7 +68,6 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
     output: Path | None
     lifetime_ms: int
     sign_with: tuple[Path, ...]
-    as_json: bool
     output_directory: Path = Path()
     """Where to write the request if no output file is given."""
     fingerprints: tuple[str, ...] = ()
@@ -79,14 +84,12 @@ class RequestOptions(msgspec.Struct, frozen=True, kw_only=True):
         fingerprints: Sequence[str] | None = None,
         *,
         yes: bool = False,
-        as_json: bool,
     ) -> RequestOptions:
         """Parse the options; raises UsageError."""
         return cls(
             output=output,
             lifetime_ms=parse_duration(expires),
             sign_with=tuple(sign_with or ()),
-            as_json=as_json,
             fingerprints=tuple(fingerprints or ()),
             yes=yes,
         )
@@ -112,13 +115,13 @@ class DomainChangeRequestReport(msgspec.Struct, frozen=True):
 
 def request_change(
     source: documents.DomainDocumentLocation, build_change: ChangeBuilder, options: RequestOptions
-) -> int:
+) -> Result:
     """Write a change request to a file or, with ``--sign-with``, sign and install it immediately."""
     domain = documents.read_domain(source)
     try:
         change = build_change(domain.state, peers.LocalServicesClient(source.data, domain.state.domain))
     except FormatError as error:
-        raise NotFoundError(str(error), f"run {format_command('domain', 'show')} to list names and ids") from None
+        raise _build_unknown_name_error(error) from None
     except Refusal as refusal:
         raise ForbiddenError(
             str(refusal), f"run {format_command('domain', 'show')} to see the state of the domain"
@@ -127,7 +130,42 @@ def request_change(
         raise UnreachableError(
             str(error), "check that the modules and the coordinator are running, and read their logs"
         ) from None
-    return write_request(source, domain, change, options)
+    return report_no_change(change) if isinstance(change, str) else write_request(source, domain, change, options)
+
+
+def _build_unknown_name_error(error: FormatError) -> NotFoundError:
+    return NotFoundError(str(error), f"run {format_command('domain', 'show')} to list names and ids")
+
+
+def report_no_change(reason: str) -> Result:
+    """Return the result of a request that is not needed."""
+    return Result(report={"request": None}, changed=False, lines=[reason])
+
+
+def request_module_removal(
+    source: documents.DomainDocumentLocation,
+    name: str,
+    options: RequestOptions,
+    *,
+    lost: bool = False,
+    loses_keys: bool = False,
+) -> Result:
+    """Request the removal of a module, as ``request_change`` does."""
+    states = documents.list_states(documents.read_domain(source))
+    if removed := goals.find_removed(name, states, lambda state: state.members):
+        return report_no_change(f"{removed.name} is already removed")
+    build_change = partial(changes.build_change_to_remove_member, name=name, lost=lost, loses_keys=loses_keys)
+    return request_change(source, lambda state, _: build_change(state), options)
+
+
+def request_operator_removal(source: documents.DomainDocumentLocation, name: str, options: RequestOptions) -> Result:
+    """Request the removal of an operator, as ``request_change`` does."""
+    removed = goals.find_removed(name, documents.list_states(documents.read_domain(source)), lambda one: one.operators)
+
+    def build_change(state: DomainState, _: peers.LocalServicesClient) -> change_request.RemoveOperator:
+        return change_request.RemoveOperator((removed or rule_syntax.find_operator(name, state.operators)).id)
+
+    return request_change(source, build_change, options)
 
 
 def request_operator_addition(
@@ -136,7 +174,7 @@ def request_operator_addition(
     public_key: str,
     permissions: Sequence[str],
     options: RequestOptions,
-) -> int:
+) -> Result:
     """Request a new or changed operator, as ``request_change`` does, unless another key has that name."""
 
     def build_change(state: DomainState, _: peers.LocalServicesClient) -> change_request.AddOperator:
@@ -158,28 +196,32 @@ def request_host_removal(
     *,
     lost: bool,
     loses_keys: bool,
-) -> int:
+) -> Result:
     """Request the removal of one or more hosts, as ``request_change`` does."""
     domain = documents.read_domain(source)
     history = host_removal.read_host_history(domain)
+    removed = host_removal.list_removed_hosts(domain).difference(group_services_by_host(domain.state, history))
+    names = [name for name in names if name not in removed]
+    if not names:
+        host_removal.require_services_removed(domain.state, history, also)
+        return report_no_change("the hosts are already removed")
     try:
         removal = host_removal.build_change_to_remove_hosts(
             domain.state, history, names, also, lost=lost, loses_keys=loses_keys
         )
     except FormatError as error:
-        raise NotFoundError(str(error), f"run {format_command('domain', 'show')} to list names and ids") from None
+        raise _build_unknown_name_error(error) from None
     return write_request(source, domain, removal, options)
 
 
-def request_rotation_rights(source: documents.DomainDocumentLocation, options: RequestOptions) -> int:
+def request_rotation_rights(source: documents.DomainDocumentLocation, options: RequestOptions) -> Result:
     """Request the next change that lets every host's coordinator rotate domain keys."""
     domain = documents.read_domain(source)
     missing = rotation_rights.list_missing_changes(domain)
     if not missing:
-        print_message("no host's coordinator lacks a right that can be shared, so there is nothing to request")
-        if options.as_json:
-            print_json({"request": None})
-        return ExitStatus.DONE
+        return report_no_change(
+            "no host's coordinator lacks a right that can be shared, so there is nothing to request"
+        )
     if len(missing) > 1:
         print_message(f"this is the first of {len(missing)} changes; repeat the command once it is installed")
     return write_request(source, domain, missing[0], options)
@@ -187,7 +229,7 @@ def request_rotation_rights(source: documents.DomainDocumentLocation, options: R
 
 def create_request_to_add_module(
     source: documents.DomainDocumentLocation, name: str, address: str, role: MemberRole, options: RequestOptions
-) -> int:
+) -> Result:
     """Request the addition of the module at an address, as ``request_change`` does."""
     domain = documents.read_domain(source)
     client = peers.LocalServicesClient(source.data, domain.state.domain)
@@ -232,50 +274,68 @@ def write_request(
     domain: DomainDirectory,
     change: change_request.DomainChange,
     options: RequestOptions,
-) -> int:
+) -> Result:
     """Wrap ``change`` in a change request, and write the request to a file.
 
     With ``--sign-with``, sign the request and apply the change to the domain instead.
     """
+    if reason := goals.describe_reached_goal(domain.state, change):
+        if options.fingerprints:
+            _require_fingerprints(list_fingerprints_to_compare(change), options.fingerprints)
+        result = report_no_change(reason)
+        return installation.add_remaining_steps(result, change, source.data) if source.directory is None else result
     request = build_request(domain, change, options.lifetime_ms)
-    encoded = change_request.CODEC.encode(request)
     preview = preview_request(domain, request)
     if options.fingerprints:
-        _require_fingerprints(preview, options.fingerprints)
+        _require_fingerprints(preview.comparisons, options.fingerprints)
     if options.sign_with:
         _print_changed_restrictions(preview)
         for warning in preview.warnings:
             print_message(warning)
         if not options.fingerprints:
             _confirm_fingerprints(preview, yes=options.yes)
-        return _sign_and_install(source, domain, encoded, options)
-    report = build_request_report(domain.state, request, preview)
+        return _sign_and_install(source, domain, change_request.CODEC.encode(request), options)
+    return _save_request(source, domain, request, preview, options)
+
+
+def _save_request(
+    source: documents.DomainDocumentLocation,
+    domain: DomainDirectory,
+    request: change_request.ChangeRequest,
+    preview: ChangePreview,
+    options: RequestOptions,
+) -> Result:
+    change = request.change
     name = f"{domain.state.version + 1}-{format_request_kind(request.kind)}{files.REQUEST_SUFFIX}"
     target = options.output or options.output_directory / name
+    request = files.find_saved_request(target, request, HostClock().now()) or request
     advice = "choose another file with --output, which 'domain request' takes before its subcommand"
-    files.write_new_file(target, encoded, advice=advice)
-    if options.as_json:
-        print_json({"request": str(target), "changes": report})
-    else:
-        print_request(report)
+    is_new = files.write_output(target, change_request.CODEC.encode(request), advice)
+    remarks = []
     if source.directory is None and host_removal.does_change_remove_lost_modules(change):
         try:  # warn before a quorum spends time signing it
             host_removal.require_remaining_members_reachable(domain, change, source.data, timeout_seconds=0)
         except UnreachableError as error:
-            print_message(error.problem, error.next_step)
-    _advise_signing(source, domain.state, request.kind, target)
-    return ExitStatus.DONE
+            remarks.append(Remark(error.problem, [error.next_step]))
+    report = build_request_report(domain.state, request, preview)
+    return Result(
+        report={"request": str(target), "changes": report},
+        changed=is_new,
+        headlines=[Remark(f"{'' if is_new else 'already '}written: {target}; the change takes effect once installed")],
+        lines=describe_request(report),
+        remarks=[*remarks, *_advise_signing(source, domain.state, request.kind, target)],
+    )
 
 
 def _advise_signing(
     source: documents.DomainDocumentLocation, state: DomainState, kind: RequestKind, request: Path
-) -> None:
-    print_message(f"written: {request}; next: {format_command('operator', 'sign', request, '--key', 'FILE')}")
+) -> Iterator[Remark]:
+    yield Remark(f"next: {format_command('operator', 'sign', request, '--key', 'FILE')}")
     signers = {rule_syntax.format_operator_name(signer, state) for signer in iter_operators(state.rules.get_rule(kind))}
     if FIRST_HUMAN_OPERATOR_NAME not in signers:
         return
     if source.directory is None and (first_key := signing.find_first_operator_key(source.data)):
-        print_message(f"FILE is an operator's private key; the first operator's is {first_key}")
+        yield Remark(f"FILE is an operator's private key; the first operator's is {first_key}")
 
 
 def _print_changed_restrictions(preview: ChangePreview) -> None:
@@ -286,13 +346,10 @@ def _print_changed_restrictions(preview: ChangePreview) -> None:
             print_message(f"changes of the {section.title}:", *lines)
 
 
-def _require_fingerprints(preview: ChangePreview, fingerprints: Sequence[str]) -> None:
+def _require_fingerprints(checks: Sequence[FingerprintCheck], fingerprints: Sequence[str]) -> None:
     """Raise ForbiddenError unless the change has exactly the fingerprints that the user verified."""
-    if {"".join(item.split()) for item in fingerprints} != {item.fingerprint for item in preview.comparisons}:
-        actual = (
-            ", ".join(f"{item.what} has {item.fingerprint}" for item in preview.comparisons)
-            or "it adds nothing to compare"
-        )
+    if {"".join(item.split()) for item in fingerprints} != {item.fingerprint for item in checks}:
+        actual = ", ".join(f"{item.what} has {item.fingerprint}" for item in checks) or "it adds nothing to compare"
         raise ForbiddenError(
             f"the change does not have the expected fingerprint; it has {actual}",
             "find out who modified it in transit, and copy it again",
@@ -313,19 +370,19 @@ def format_fingerprint_instruction(item: FingerprintCheck) -> str:
 
 def _sign_and_install(
     source: documents.DomainDocumentLocation, domain: DomainDirectory, encoded: bytes, options: RequestOptions
-) -> int:
+) -> Result:
     signers = [signing.load_key(key) for key in options.sign_with]
     signatures = tuple(change_request.sign_request(encoded, derive_operator_id(key.public_key), key) for key in signers)
     approved = change_request.ApprovedRequest(encoded, change_request.deduplicate_signatures(signatures))
     progress = check_approval(domain, approved)
     if not progress.has_quorum:
-        print_signers(domain.state, progress)
+        print_message(describe_signers(domain.state, progress))
         rules = approval.describe_required_rules(domain.state, change_request.CODEC.decode(encoded))
         raise ForbiddenError(
             f"these signatures do not form a quorum: the request needs {', and under the new rules also '.join(rules)}",
             "repeat --sign-with for each key, or omit --sign-with, and have the other operators sign the request file",
         )
-    return installation.install_approved_request(source.data, approved, signers[0], None, as_json=options.as_json)
+    return installation.install_approved_request(source.data, approved, signers[0])
 
 
 def preview_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> ChangePreview:
@@ -381,21 +438,17 @@ def check_approval(domain: DomainDirectory, approved: change_request.ApprovedReq
         ) from None
 
 
-def print_signers(state: DomainState, progress: approval.ApprovalProgress) -> None:
-    """Print who has signed. If there is no quorum yet, also print who can still sign."""
-    signers = (
-        ", ".join(rule_syntax.format_operator_name(operator, state) for operator in sorted(progress.signers))
-        or "nobody"
-    )
-    print_message(f"signed by {signers}")
-    if not progress.has_quorum:
-        able = (
-            ", ".join(
-                rule_syntax.format_operator_name(operator, state) for operator in sorted(progress.remaining_signers)
-            )
-            or "nobody"
+def describe_signers(state: DomainState, progress: approval.ApprovalProgress) -> str:
+    """Say who has signed. If there is no quorum yet, also say who can still sign."""
+
+    def join_names(operators: Iterable[bytes]) -> str:
+        return (
+            ", ".join(rule_syntax.format_operator_name(operator, state) for operator in sorted(operators)) or "nobody"
         )
-        print_message(f"no quorum yet; these operators can still sign: {able}")
+
+    signed = f"signed by {join_names(progress.signers)}"
+    able = join_names(progress.remaining_signers)
+    return signed if progress.has_quorum else f"{signed}; no quorum yet; these operators can still sign: {able}"
 
 
 def build_request_report(
@@ -421,27 +474,24 @@ def build_request_report(
     )
 
 
-def print_request(report: DomainChangeRequestReport) -> None:
-    """Print the change as a diff, with removed lines in red and added lines in green."""
-    console = create_console()
-    console.print(report.what, style="bold")
-    console.print(f"request {report.fingerprint}")
-    console.print(f"domain  {report.domain}")
-    console.print(f"changes version {report.changes_version}, valid until {report.expires}")
-    console.print(f"needs   {report.signed_by_rule}")
+def describe_request(report: DomainChangeRequestReport) -> list[str | Highlight]:
+    """Return the change as a diff, with removed lines in red and added lines in green."""
+    lines: list[str | Highlight] = [
+        Highlight(report.what, "bold"),
+        f"request {report.fingerprint}",
+        f"domain  {report.domain}",
+        f"changes version {report.changes_version}, valid until {report.expires}",
+        f"needs   {report.signed_by_rule}",
+    ]
     if report.signed_by_new_rule:
-        console.print(f"        and also, under the new rules, {report.signed_by_new_rule}")
+        lines.append(f"        and also, under the new rules, {report.signed_by_new_rule}")
     for section in report.sections:
-        console.print()
-        console.print(format_heading(section.title))
-        for mark, lines, style in (("- ", section.removed, "red"), ("+ ", section.added, "green")):
-            for line in lines:
-                console.print(f"{mark}{line}", style=style)
-        for explanation in section.explanations:
-            console.print(f"  ({explanation})", style="dim")
+        lines += ["", format_heading(section.title)]
+        lines += [Highlight(f"- {line}", "red") for line in section.removed]
+        lines += [Highlight(f"+ {line}", "green") for line in section.added]
+        lines += [Highlight(f"  ({explanation})", "dim") for explanation in section.explanations]
     for warning in report.warnings:
-        console.print()
-        console.print(warning, style="yellow")
+        lines += ["", Highlight(warning)]
     for item in report.compare:
-        console.print()
-        console.print(format_fingerprint_instruction(item), style="bold")
+        lines += ["", Highlight(format_fingerprint_instruction(item), "bold")]
+    return lines

@@ -14,6 +14,7 @@ from keystead.core.domain import change_request, domain_token
 from keystead.core.domain.state import derive_operator_id
 from keystead.core.domain_key_rotation.healing import Healing, judge_rotation
 from keystead.core.domain_key_rotation.rotation import RotationStage
+from keystead.core.failures import FailureCode
 from keystead.core.protocols import coordination
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.errors import (
@@ -27,9 +28,9 @@ from keystead.errors import (
 )
 from keystead.host.advice import complete_commands
 from keystead.host.service_names import COORDINATOR_SERVICE, format_socket_address
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
-from keystead.output.formatting import format_command, format_elapsed, style_text
-from keystead.output.printing import create_console
+from keystead.host.terminal import ExitStatus
+from keystead.output.formatting import format_command, format_elapsed
+from keystead.output.result import Highlight, Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.openssh import OperatorKey, read_signer_public_key
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, fetch_status, send_rotation_command
@@ -91,13 +92,30 @@ def control_rotation(
     sign: Callable[[bytes, str], bytes],
     action: str,
     limit: int,
-    *,
-    as_json: bool,
-) -> int:
-    """Send a signed rotation command to the coordinator, and print the state of the rotation."""
-    order = sign_order(exchange(None), RotationAction[action.upper().replace("-", "_")], limit, sign)
-    print_report(build_rotation_report(exchange(order)), as_json=as_json)
-    return ExitStatus.DONE
+) -> Result:
+    """Send a signed rotation command to the coordinator, and return the state of the rotation.
+
+    A command whose goal holds is sent too, because only the coordinator can tell whether the key is an operator's.
+    """
+    wanted, before = RotationAction[action.upper().replace("-", "_")], exchange(None)
+    holds, state = _judge_goal(wanted, limit, before)
+    is_aborted = holds and wanted is RotationAction.ABORT  # such a rotation takes no more commands
+    report = build_rotation_report(before if is_aborted else exchange(sign_order(before, wanted, limit, sign)))
+    verdict = f"rotation {report.number} is {'already' if holds else 'now'} {state}"
+    return Result(report=report, changed=not holds, lines=[verdict, *describe_rotation(report)])
+
+
+def _judge_goal(action: RotationAction, limit: int, status: RotationStatus) -> tuple[bool, str]:
+    """Return whether the goal of a command holds, and the words for it."""
+    needs_backup = FailureCode.DROP_NEEDS_BACKUP in status.list_obstacle_codes()
+    rate = f"limited to {limit} keys per second" if limit else "without a limit"
+    return {
+        RotationAction.PAUSE: (status.paused, "paused"),
+        RotationAction.RESUME: (not status.paused, "running"),
+        RotationAction.THROTTLE: (status.limit == limit, rate),
+        RotationAction.ABORT: (status.stage == RotationStage.ABORTED.name.lower(), "aborted"),
+        RotationAction.WAIVE_BACKUP: (not needs_backup, "free to drop its old domain keys without a newer backup"),
+    }[action]
 
 
 def sign_order(
@@ -140,8 +158,8 @@ def read_rotation_status() -> RotationStatus:
     return _call_coordinator(fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE)))
 
 
-def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
-    """Print the state of the rotation; return WAITING if it is paused or blocked."""
+def show_rotation(data: Path, *, follow: bool) -> Result:
+    """Return the state of the rotation, and WAITING if it is paused or blocked."""
     enter_data_directory(data.resolve())
     status = _call_coordinator(_follow_progress()) if follow else read_rotation_status()
     silent = None
@@ -155,20 +173,13 @@ def show_rotation(data: Path, *, as_json: bool, follow: bool) -> int:
         with suppress(OperatorError, OSError):  # the progress is of use without it
             healing = read_healing(read_domain(DomainDocumentLocation(data=Path())), status.old, status.begun)
         report = msgspec.structs.replace(report, healing=healing)
-    print_report(report, as_json=as_json)
-    if not as_json:
-        print_lines(*describe_schedule(schedule))
-    if silent:
-        print_message(f"warning: the latest uses and refusals are not counted for the unreachable {', '.join(silent)}")
-    return ExitStatus.WAITING if report.paused or report.trouble else ExitStatus.DONE
-
-
-def print_report(report: RotationReport, *, as_json: bool) -> None:
-    """Print the report as JSON or as text."""
-    if as_json:
-        print_json(report)
-    else:
-        print_rotation(report)
+    warning = f"warning: the latest uses and refusals are not counted for the unreachable {', '.join(silent or ())}"
+    return Result(
+        report=report,
+        lines=[*describe_rotation(report), *describe_schedule(schedule)],
+        remarks=[Remark(warning)] if silent else [],
+        status=ExitStatus.WAITING if report.paused or report.trouble else ExitStatus.DONE,
+    )
 
 
 def build_rotation_report(status: RotationStatus) -> RotationReport:
@@ -195,64 +206,57 @@ def build_rotation_report(status: RotationStatus) -> RotationReport:
     )
 
 
-def print_rotation(report: RotationReport) -> None:
-    """Print the report in human-readable form."""
-    console = create_console()
+def describe_rotation(report: RotationReport) -> Iterator[str | Highlight]:
+    """Yield the report in human-readable form."""
     if not report.number:
-        console.print(f"no domain key has been rotated yet; next: {format_command('rotation', 'begin')}")
+        yield f"no domain key has been rotated yet; next: {format_command('rotation', 'begin')}"
         return
-    paused = style_text(
-        f", paused; to continue: {format_command('rotation', 'resume')}" if report.paused else "", "yellow"
-    )
     meaning = f" ({_MEANING_BY_STAGE[report.stage]})" if report.stage in _MEANING_BY_STAGE else ""
-    console.print(f"rotation {report.number} ({report.cause}): {report.stage}{meaning}", paused, sep="")
-    console.print(f"keys       {report.done} rewrapped, {report.left} left{_format_rate(report)}")
+    stage = f"rotation {report.number} ({report.cause}): {report.stage}{meaning}"
+    yield Highlight(f"{stage}, paused; to continue: {format_command('rotation', 'resume')}") if report.paused else stage
+    yield f"keys       {report.done} rewrapped, {report.left} left{_format_rate(report)}"
     if report.left_behind:
-        console.print(f"shredding  {report.left_behind} keys marked for shredding are not rewrapped")
-    print_lines(*_describe_healing(report.healing))
+        yield f"shredding  {report.left_behind} keys marked for shredding are not rewrapped"
+    yield from _describe_healing(report.healing)
     if report.trouble:
-        console.print(style_text("problem", "red"), f"   {report.trouble}")
+        yield Highlight(f"problem    {report.trouble}", "red")
     for usage in report.uses:
         if usage.refusals:
-            console.print(
-                style_text("refused", "yellow"),
-                f"   {usage.refusals} requests, because the domain key is retired; "
-                f"to undo that: {format_command('domain', 'request', 'reinstate-domain-key', usage.domain_key)}",
+            yield Highlight(
+                f"refused    {usage.refusals} requests, because the domain key is retired; "
+                f"to undo that: {format_command('domain', 'request', 'reinstate-domain-key', usage.domain_key)}"
             )
     if report.stage == RotationStage.RESEALED.name.lower() and not report.paused and not report.trouble:
-        console.print(
+        yield (
             "the coordinator retires the old domain keys next, by default after a minute, "
             "unless the rules require a quorum for that"
         )
-    _print_domain_key_destruction_advice(report)
+    yield from _describe_drop(report)
+
+
+def _describe_drop(report: RotationReport) -> Iterator[str]:
+    """Yield why the old domain keys cannot be destroyed yet, or else the command that destroys them."""
+    yield from (f"before the drop: {obstacle}" for obstacle in report.obstacles)
+    if report.stage == RotationStage.RETIRED.name.lower() and not report.obstacles:
+        for key in report.old:
+            command = format_command("domain", "request", "drop-domain-key", key)
+            yield f"nothing needs the old domain key; next: {command}"
 
 
 def _describe_healing(healing: Healing | None) -> Iterator[str]:
     if healing is None:
         return
     if healing.healed is None:
-        yield "healed     unknown, because the domain's documents of that time are pruned or unreadable"
+        yield "renewed    unknown, because the domain's documents of that time are pruned or unreadable"
     elif not healing.renewed:
-        yield "healed     no: no member was renewed"
+        yield "renewed    no: no member was renewed"
     else:
         verdict, names = "yes" if healing.healed else "partly", ", ".join(healing.renewed)
-        yield f"healed     {verdict}: copies of {names} from before their renewals began do not open the new domain key"
+        yield f"renewed    {verdict}: copies of {names} from before their renewals began do not open the new domain key"
         yield "remains    a copy keeps existing key versions, access keys, and the means to pose as its module"
         yield "           after a known theft, follow all of docs/how-to/incidents.md"
     for reason in dict.fromkeys(healing.left_out.values()):
         yield f"left out   {', '.join(name for name, own in healing.left_out.items() if own == reason)}: {reason}"
-
-
-def _print_domain_key_destruction_advice(report: RotationReport) -> None:
-    """Print why the old domain keys cannot be destroyed yet, or else the command that destroys them."""
-    console = create_console()
-    for obstacle in report.obstacles:
-        console.print(f"before the drop: {obstacle}")
-    if report.stage == RotationStage.RETIRED.name.lower() and not report.obstacles:
-        for key in report.old:
-            console.print(
-                f"nothing needs the old domain key; next: {format_command('domain', 'request', 'drop-domain-key', key)}"
-            )
 
 
 def _format_rate(report: RotationReport) -> str:

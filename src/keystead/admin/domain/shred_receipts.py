@@ -30,14 +30,14 @@ from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostDisk
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus
 from keystead.identifiers import KeyId, is_key_id
-from keystead.output.coverage import Unread, report_unfinished
-from keystead.output.formatting import format_command, style_text
-from keystead.output.printing import create_console
+from keystead.output.formatting import format_command
+from keystead.output.result import Highlight, Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys.key_reader import SqlKeyReader
+from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
 from keystead.primitives.openssh import OperatorKey
@@ -72,7 +72,7 @@ class VerifiedReceipt(msgspec.Struct, frozen=True):
     report: ReceiptReport
 
 
-def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path | None, *, as_json: bool) -> int:
+def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path | None) -> Result:
     """Write a receipt, signed by every active security module, that confirms the destruction of a shredded key."""
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
     key_id = resolve_key_id(data, shredded_key)
@@ -90,18 +90,28 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
     except errors.NotShredded as refusal:
         raise _explain_refusal(refusal) from None
     encoded = receipts.encode_receipt(body, signatures)
-    files.write_output(target, encoded)
-    if as_json:
-        print_json({"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)})
-    print_message(f"signed by {len(signatures)} members: {target}")
+    is_new = not _has_same_receipt(target, body, domain) and files.write_output(target, encoded)
+    result = Result(
+        report={"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)},
+        changed=is_new,
+        headlines=[Remark(f"{'' if is_new else 'already '}signed by {len(signatures)} members: {target}")],
+    )
     report = build_report(receipts.decode_receipt_body(body), domain.state, domain.state)
-    if report.outstanding:
-        modules = ", ".join(report.outstanding)
-        problem = f"the receipt says {report.status}, because these modules may still have the domain keys: {modules}"
-        advice = f"record that their keys are destroyed, and create a new receipt; {OUTSTANDING_KEYS_ADVICE}"
-        return report_unfinished([Unread(problem, advice)])
-    keep_receipt(key_id, encoded)
-    return ExitStatus.DONE
+    if not report.outstanding:
+        keep_receipt(key_id, encoded)
+        return result
+    modules = ", ".join(report.outstanding)
+    problem = f"the receipt says {report.status}, because these modules may still have the domain keys: {modules}"
+    advice = f"record that their keys are destroyed, and create a new receipt; {OUTSTANDING_KEYS_ADVICE}"
+    return msgspec.structs.replace(result, remarks=[Remark(problem, [advice])], status=ExitStatus.WAITING)
+
+
+def _has_same_receipt(file: Path, body: bytes, domain: DomainDirectory) -> bool:
+    """Signatures differ each time, so only what they sign is compared."""
+    with suppress(errors.OperatorError, errors.Refusal):
+        if presence.is_file(file):
+            return verify_against_domain(files.read_document(file), domain) == receipts.decode_receipt_body(body)
+    return False
 
 
 def sign_receipt(
@@ -162,19 +172,21 @@ def verify_receipt(
     notes: Sequence[str] = (),
     find_claims: ClaimsFinder = lambda *_: Claims(),
     fetch_record: RecordReader | None = None,
-    as_json: bool,
-) -> int:
+) -> Result:
     """Verify a receipt; return DONE if the key is destroyed, WAITING if a module might still be able to decrypt it.
 
     ``statement`` names a new file of format 2, with these notes and the dates from ``find_claims``.
     ``fetch_record`` is for a data directory that does not lead to the database.
     """
     verified = read_verified_receipt(source, receipt, fetch_record)
+    report = verified.report
+    status = ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
     if statement is not None:
         data = verified.source.data if source.directory is None else None
         claims = find_claims(receipt, data, verified.body, verified.domain)
         files.write_new_file(statement, build_statement(verified.encoded, verified.domain, notes, claims))
-    return _print_report(verified.report, statement, as_json=as_json)
+        return Result(report=report, headlines=list(_explain_statement(statement, report)), status=status)
+    return Result(report=report, lines=[*_summarize_receipt(report), "", *_list_details(report)], status=status)
 
 
 def read_verified_receipt(
@@ -207,8 +219,8 @@ def read_verified_receipt(
 
 
 def verify_short_statement(
-    source: documents.DomainDocumentLocation, file: Path, fetch_record: RecordReader | None, *, as_json: bool
-) -> int:
+    source: documents.DomainDocumentLocation, file: Path, fetch_record: RecordReader | None
+) -> Result:
     """Verify a statement of format 3 against the fingerprints that the domain has had, and check its key's record."""
     with client_receipts.explain_refusal(file):
         content = client_receipts.read_statement(file)
@@ -223,11 +235,12 @@ def verify_short_statement(
         statement = short_statement.verify_statement(content, fingerprints.values())
     key_record = _check_key_record(source, KeyId(claimed.key_id), None, domain.state, fetch_record)
     _require_no_material(file, claimed.key_id, key_record)
-    status = client_receipts.print_short_statement(statement, key_record, as_json=as_json)
-    print_message(_describe_key_record(key_record))
+    remarks = [Remark(_describe_key_record(key_record))]
     if claimed.fingerprint != fingerprints[max(fingerprints)]:
-        print_message("warning: the active modules have changed since; in case of doubt, write a new statement")
-    return status
+        remarks.append(
+            Remark("warning: the active modules have changed since; in case of doubt, write a new statement")
+        )
+    return msgspec.structs.replace(client_receipts.report_short_statement(statement, key_record), remarks=remarks)
 
 
 def _require_no_material(file: Path, key_id: str, key_record: RecordCheck) -> None:
@@ -250,17 +263,6 @@ def _read_receipt(path: Path, domain: DomainDirectory) -> bytes:
     return files.read_document(path)
 
 
-def _print_report(report: ReceiptReport, statement: Path | None, *, as_json: bool) -> int:
-    if as_json:
-        print_json(report)
-    if statement is not None:
-        _explain_statement(statement, report)
-    elif not as_json:
-        print_lines(*_summarize_receipt(report), "")
-        _print_details(report)
-    return ExitStatus.WAITING if report.outstanding else ExitStatus.DONE
-
-
 def build_statement(receipt: bytes, domain: DomainDirectory, notes: Sequence[str], claims: Claims) -> bytes:
     """Return the statement for a receipt; raises OperatorError."""
     if not statements.are_valid_notes(notes):
@@ -281,17 +283,19 @@ def build_statement(receipt: bytes, domain: DomainDirectory, notes: Sequence[str
         ) from None
 
 
-def _explain_statement(path: Path, report: ReceiptReport) -> None:
+def _explain_statement(path: Path, report: ReceiptReport) -> Iterator[Remark]:
     verdict = "NOT complete" if report.outstanding else "complete"
-    print_message(
+    disclosure = (
+        "it discloses your operators, hosts, modules and quorum rules, and the encrypted domain keys, which a module's "
+        "or recovery member's secrets open"
+    )
+    yield Remark(
         f"wrote {path}: the erasure of {report.key} is {verdict}; the file cannot show a restore or a change of "
         f"modules after domain version {report.newest_version}",
-        "it discloses your operators, hosts, modules and quorum rules, and the encrypted domain keys, which a module's "
-        "or recovery member's secrets open",
-        f"send it as an attachment, and the domain ID another way: {report.domain}",
+        [disclosure, f"send it as an attachment, and the domain ID another way: {report.domain}"],
     )
     if report.key_record.result != "no_material":
-        print_message(_describe_key_record(report.key_record))
+        yield Remark(_describe_key_record(report.key_record))
 
 
 def verify_against_domain(encoded: bytes, domain: DomainDirectory) -> ShreddingReceiptBody:
@@ -472,25 +476,18 @@ def _describe_signers(report: ReceiptReport) -> Iterator[str]:
         yield "Warning: only one module has signed, so the receipt rests on that module alone."
 
 
-def _print_details(report: ReceiptReport) -> None:
-    console = create_console()
+def _list_details(report: ReceiptReport) -> Iterator[str | Highlight]:
     qualification = "" if report.key_record.result == "no_material" else " (by the receipt alone)"
-    console.print(f"{report.key}:", style_text(report.status + qualification, "bold"))
-    console.print(f"marked {report.marked}, signed by every active member at version {report.version}")
-    console.print(f"of the domain {report.domain}")
+    yield Highlight(f"{report.key}: {report.status}{qualification}", "bold")
+    yield f"marked {report.marked}, signed by every active member at version {report.version}"
+    yield f"of the domain {report.domain}"
     if unlisted := report.domain_keys[:-_MAX_PRINTED_DOMAIN_KEYS]:
-        console.print(
-            f"its key material was encrypted under {len(unlisted)} earlier domain keys, which are all dropped"
-        )
+        yield f"its key material was encrypted under {len(unlisted)} earlier domain keys, which are all dropped"
     for line in report.domain_keys[-_MAX_PRINTED_DOMAIN_KEYS:]:
-        console.print(f"its key material is, or was, encrypted under the domain key {line}")
-    console.print("modules that these domain keys were ever sealed to:")
-    for line in report.holders:
-        console.print(f"  {line}")
+        yield f"its key material is, or was, encrypted under the domain key {line}"
+    yield "modules that these domain keys were ever sealed to:"
+    yield from (f"  {line}" for line in report.holders)
     if report.outstanding:
-        outstanding = ", ".join(report.outstanding)
-        console.print(f"these modules may still have the domain keys: {outstanding}", style="yellow")
+        yield Highlight(f"these modules may still have the domain keys: {', '.join(report.outstanding)}")
     if report.given_up:
-        console.print(
-            f"the primary key in {report.given_up} never confirmed the shredding, and was given up", style="yellow"
-        )
+        yield Highlight(f"the primary key in {report.given_up} never confirmed the shredding, and was given up")

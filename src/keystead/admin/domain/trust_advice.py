@@ -6,15 +6,15 @@ from keystead.core.domain.change_request import RemoveHost
 from keystead.host import certificate_store
 from keystead.host.advice import format_remote_command
 from keystead.host.config import production
-from keystead.host.terminal import print_message
+from keystead.output.result import Remark
 from keystead.primitives.server_certificates import find_anchor
 
 
-def warn_of_remaining_tls_keys(change: object, data: Path) -> None:
+def describe_remaining_tls_keys(change: object, data: Path) -> list[Remark]:
     """Warn after the removal of a host, because the domain cannot make clients distrust a certificate."""
     directory = production.find_configuration_directory(data)
     if directory is None or not isinstance(change, RemoveHost):
-        return
+        return []
     root = directory.parents[1]
     servers = certificate_store.read_servers(root)
     steps = set()
@@ -23,9 +23,8 @@ def warn_of_remaining_tls_keys(change: object, data: Path) -> None:
             steps.add(f"name the remaining hosts in: {format_remote_command('host', 'trust', 'renew', 'HOST...')}")
         else:
             steps.add(f"replace and revoke {servers[service].tls_cert}")
-    if steps:
-        print_message(
-            "warning: clients still trust the TLS keys of a removed host; replace them if it was compromised, "
-            "or if anyone else could read its disks",
-            *sorted(steps),
-        )
+    warning = (
+        "warning: clients still trust the TLS keys of a removed host; replace them if it was compromised, "
+        "or if anyone else could read its disks"
+    )
+    return [Remark(warning, sorted(steps))] if steps else []

@@ -2,23 +2,26 @@
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from keystead.admin.domain import documents, peers, requests
 from keystead.core.domain.change_request import MAX_KEYS_PER_UNDELETION, DeletedKey, UndeleteKeys
 from keystead.core.protocols.module_session import messages
 from keystead.errors import DeletionIsFinal, ForbiddenError, PeerUnavailable, Refusal, UsageError
 from keystead.host.advice import format_command, format_remote_command
-from keystead.host.terminal import ExitStatus, choose_error_type, print_json, print_message
+from keystead.host.terminal import choose_error_type
 from keystead.output.formatting import format_time
+from keystead.output.result import Remark, Result
 
 
 def request_undeletion(
     source: documents.DomainDocumentLocation, keys: Sequence[str], options: requests.RequestOptions
-) -> int:
+) -> Result:
     """Write or install a request for those of the keys that are deleted; raises OperatorError if one is final."""
     if len(keys) > MAX_KEYS_PER_UNDELETION:
         raise UsageError(f"{len(keys)} keys are too many for one request", f"name at most {MAX_KEYS_PER_UNDELETION}")
     domain = documents.read_domain(source)
-    dates = {}
+    dates, present = {}, []
     for key in keys:
         deletion = _inspect_deletion(source, key)
         if deletion.is_deleted:
@@ -29,13 +32,12 @@ def request_undeletion(
                 f"have its owner run: {format_remote_command('key', 'undelete', deletion.key)}",
             )
         else:
-            print_message(f"{deletion.key} is not deleted")
-    if dates:
-        change = UndeleteKeys(tuple(DeletedKey(arn, date) for arn, date in sorted(dates.items())))
-        return requests.write_request(source, domain, change, options)
-    if options.as_json:
-        print_json({"undeleted": []})
-    return ExitStatus.DONE
+            present.append(f"{deletion.key} is not deleted")
+    if not dates:
+        return Result(report={"undeleted": []}, changed=False, lines=present)
+    change = UndeleteKeys(tuple(DeletedKey(arn, date) for arn, date in sorted(dates.items())))
+    result = requests.write_request(source, domain, change, options)
+    return replace(result, remarks=[*map(Remark, present), *result.remarks])
 
 
 def _inspect_deletion(source: documents.DomainDocumentLocation, key: str) -> messages.DeletionResponse:

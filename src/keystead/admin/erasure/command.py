@@ -1,7 +1,7 @@
 """``keystead shred finish``. It keeps no state: the rotation and the receipts show where it has to continue."""
 
-from collections.abc import Sequence
-from contextlib import chdir
+from collections.abc import Iterator, Sequence
+from contextlib import chdir, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -36,25 +36,40 @@ def finish_erasures(data: Path, approval: Approval, output: Path, options: drop.
     documents.read_domain(documents.DomainDocumentLocation(data=data))
     regions = read_region_installations(data)
     output = output.resolve()
-    total = Outcome()
+    labels = {path: f"{found.region}: " if len(regions) > 1 else "" for path, found in regions.items()}
+    runs = {}
     for directory, installation in regions.items():
-        label = f"{installation.region}: " if len(regions) > 1 else ""
-        with select_region(directory), report_if_interrupted(total, dialog):
-            try:
-                run = _prepare_run(directory, installation.region, approval, options, dialog)
-                output.mkdir(parents=True, exist_ok=True)
-                with chdir(run.data), report_if_interrupted(run.outcome, dialog):
-                    finish_region(run, ReceiptDirectory(output, run.data, run.region))
-            except errors.OperatorError as error:
-                # The command line would complete the advice for the first region.
-                raise type(error)(
-                    label + complete_commands(error.problem), complete_commands(error.next_step)
-                ) from None
-        run.outcome.waiting_for = [label + step for step in run.outcome.waiting_for]
+        with _enter_region(directory, labels[directory]):
+            run = _prepare_run(directory, installation.region, approval, options, dialog)
+            with chdir(run.data):
+                runs[directory] = msgspec.structs.replace(run, agreed=drop.announce_drops(run) or drop.Scope())
+    if any(run.agreed.domain_keys for run in runs.values()):
+        drop.require_agreement(dialog)
+    output.mkdir(parents=True, exist_ok=True)
+    total = Outcome()
+    for directory, run in runs.items():
+        with (
+            _enter_region(directory, labels[directory]),
+            report_if_interrupted(total, dialog),
+            chdir(run.data),
+            report_if_interrupted(run.outcome, dialog),
+        ):
+            finish_region(run, ReceiptDirectory(output, run.data, run.region))
+        run.outcome.waiting_for = [labels[directory] + step for step in run.outcome.waiting_for]
         total.add(run.outcome)
         if run.outcome.receipts:
             total.remarks.append(_advise_statement(run.outcome.receipts[0], directory))
     return build_result(total, ", ".join(installation.region for installation in regions.values()), output)
+
+
+@contextmanager
+def _enter_region(directory: Path, label: str) -> Iterator[None]:
+    with select_region(directory):
+        try:
+            yield
+        except errors.OperatorError as error:
+            # The command line would complete the advice for the first region.
+            raise type(error)(label + complete_commands(error.problem), complete_commands(error.next_step)) from None
 
 
 def _advise_statement(receipt: WrittenReceipt, data: Path) -> Remark:

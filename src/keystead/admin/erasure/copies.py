@@ -12,7 +12,7 @@ from keystead.admin.backup.status.lasting_copies import summarize_lasting_copies
 from keystead.admin.backup.status.target_status import describe_other_backups, find_unlisted_copies
 from keystead.backup.state import continuous_files
 from keystead.backup.state.drill_facts import DrillFacts
-from keystead.core.backup.catalog import DAY_MS
+from keystead.core.backup.catalog import DAY_MS, Proof
 from keystead.core.backup.ways_back import Backup, WayKind, find_ways_back
 from keystead.core.domain.state import DomainState
 from keystead.host.advice import format_command
@@ -20,6 +20,7 @@ from keystead.host.retention_clock import RetentionClock
 from keystead.host.service_names import COORDINATOR_SERVICE, ROOT_SECRET_FILE_PATTERN
 from keystead.host.system import HostClock, HostDisk
 from keystead.output.formatting import format_time
+from keystead.output.result import Remark
 
 _REMAINING_COPIES: Final = (
     "backups and disk snapshots from before the drop, also of other hosts or targets, still hold the keys until they "
@@ -109,11 +110,13 @@ def _summarize_retained_backups(backups: Sequence[RetainedBackup]) -> str:
     return f"this host's automatic backups from before the drop: {len(backups)}; {expiry}; see {listing}"
 
 
-def describe_replaced_secrets(state: DomainState) -> list[str]:
-    """Return the lines of a message about what the operators must renew after a drop."""
+def describe_replaced_secrets(state: DomainState, data: Path) -> list[Remark]:
+    """Return what the operators must renew after a drop, if anything."""
+    catalog = continuous_files.read_catalog(data) if continuous_files.read_policy(data) else None
+    has_backed_up_secrets = catalog and catalog.entries and catalog.entries[-1].proof is Proof.PROVED
     steps = [
         _RENEWAL_STEPS[way.kind].format(names=", ".join(way.members), files=ROOT_SECRET_FILE_PATTERN)
         for way in find_ways_back(state, Backup(state.version))
+        if not (has_backed_up_secrets and way.kind is WayKind.ROOT_SECRET_FILES)
     ]
-    heading = "the drop replaces the modules' root secrets"
-    return [f"{heading}: {steps[0]}"] if len(steps) == 1 else [heading, *steps]
+    return [Remark(f"the drop replaces the modules' root secrets: {step}") for step in steps]

@@ -2,7 +2,7 @@
 
 import time
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import chdir
 from functools import partial
 from pathlib import Path
@@ -63,6 +63,19 @@ class PlannedDrop(msgspec.Struct, frozen=True):
 
     change: change_request.DropDomainKey
     later_keys: Sequence[DomainKeyId]
+    is_agreed: bool = False
+    """Whether the series destroys no more than the operator has agreed to at the start."""
+
+
+class Scope(msgspec.Struct, frozen=True):
+    """What a series of drops destroys."""
+
+    domain_keys: frozenset[DomainKeyId] = frozenset()
+    erasures: frozenset[KeyId] = frozenset()
+
+    def covers(self, other: Scope) -> bool:
+        """Return whether the other series destroys nothing more."""
+        return other.domain_keys <= self.domain_keys and other.erasures <= self.erasures
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,6 +102,8 @@ class Run(msgspec.Struct, frozen=True):
     dialog: Dialog
     key_error: errors.OperatorError | None = None
     """Why the operator's key cannot sign a drop. A run that needs no drop still succeeds."""
+    agreed: Scope = Scope()
+    """What the operator has confirmed before the first step."""
     outcome: Outcome = msgspec.field(default_factory=Outcome)
     backup_warnings: list[Remark] = []
     """Those that the operator has seen, and that the next backup would repeat."""
@@ -118,6 +133,40 @@ def query_database[T](query: Callable[[Database], Awaitable[T]]) -> T:
         raise errors.UnreachableError(f"cannot list the erasures: {error}", f"run {format_command('status')}") from None
 
 
+def announce_drops(run: Run) -> Scope | None:
+    """Show what a run will destroy, without changing anything. Return None if there is nothing to ask yet."""
+    if run.options.is_confirmed or not run.options.wait or run.key_error:
+        return None
+    erasures, state = query_database(find_erasures).erasures, read_state()
+    due = [erasure for erasure in erasures if erasure.needs_drop(state) and not erasure.reversible_until]
+    if not (due or run.options.retired_keys) or copy_mark.has_originals_root_secrets(run.data):
+        return None
+    status, spared = rotation.read_rotation_status(), find_spared_keys(erasures)
+    keys = find_replaced_keys()
+    if not (due or keys.difference(spared)):
+        return None
+    _require_no_lost_changes(run.data)
+    present = frozenset(DomainKeyId(entry.id) for entry in state.domain_keys)
+    if choose_step(status) is Step.BEGIN or any(erasure.awaited & present - keys for erasure in due):
+        keys = present  # a new rotation replaces all of them
+    scope = _find_scope(keys.difference(spared), erasures)
+    _show_consequences(run, scope, erasures)
+    return scope
+
+
+def _find_scope(domain_keys: Collection[DomainKeyId], erasures: Sequence[Erasure]) -> Scope:
+    doomed = (erasure.key for erasure in erasures if not erasure.domain_keys.isdisjoint(domain_keys))
+    return Scope(frozenset(domain_keys), frozenset(doomed))
+
+
+def require_agreement(dialog: Dialog) -> None:
+    """Raise ForbiddenError unless the operator agrees to what was announced."""
+    if not dialog.confirm(QUESTION):
+        raise errors.ForbiddenError(
+            "no domain key was dropped, because you did not confirm", "type yes on a terminal, or add --yes"
+        )
+
+
 def rotate_and_drop(run: Run, erasures: Sequence[Erasure]) -> str:
     """Begin or continue a rotation. Return what must happen before its drop; empty once that is done."""
     if run.key_error:
@@ -135,6 +184,7 @@ def rotate_and_drop(run: Run, erasures: Sequence[Erasure]) -> str:
     is_useful = has_beneficiary and not present.isdisjoint(status.old)
     if step is Step.BEGIN or (status.stage == "retired" and step is not Step.RESUME and not is_useful):
         rotation.send_rotation_action(run.operator, RotationAction.BEGIN)
+        run.outcome.has_begun_rotation = True
         _announce_wait(run, "began a domain key rotation")
     elif step is not Step.DROP:
         _announce_wait(run, "a domain key rotation is in progress")
@@ -207,27 +257,35 @@ def _drop_old_keys(run: Run) -> str:
     if not old:  # a quorum has just dropped them
         return ""
     _require_only_erasures(old, erasures)
-    _show_consequences(run, status, old, erasures)
-    obstacle = drop_keys(run, old)
+    scope = _find_scope(old, erasures)
+    refusals = sum(count.refusals for count in status.counts if count.domain_key in old)
+    # A request that has needed an old domain key may have been for a key that nobody has listed.
+    is_agreed = run.agreed.covers(scope) and not refusals
+    if not is_agreed:
+        _show_consequences(run, scope, erasures)
+    if refusals:
+        run.dialog.report_progress(f"warning: {refusals} requests have needed the old domain key since its retirement")
+    obstacle = drop_keys(run, old, is_agreed=is_agreed)
     if run.outcome.last_drop_version > state.version:
         back_up_new_secrets(run)
     return obstacle
 
 
-def drop_keys(run: Run, keys: Sequence[DomainKeyId]) -> str:
+def drop_keys(run: Run, keys: Sequence[DomainKeyId], *, is_agreed: bool = False) -> str:
     """Drop domain keys whose consequences the operator has seen. Return what must happen first; empty when done."""
     for number, key in enumerate(keys, 1):
         # An automatic rotation may begin in the middle of a long series.
         if number > 1 and (obstacle := _wait_until_droppable(run)):
             return obstacle
         domain = documents.read_domain(documents.DomainDocumentLocation(data=run.data))
-        approved = run.approve(run, domain, PlannedDrop(_build_drop(run, domain.state, key), keys[number:]))
+        approved = run.approve(run, domain, PlannedDrop(_build_drop(run, domain.state, key), keys[number:], is_agreed))
         if approved is None:
             return f"a quorum must sign the drop: {format_command('domain', 'request', 'drop-domain-key', key.hex())}"
         _require_no_lost_changes(run.data)
         run.outcome.remarks += installation.apply_approved_request(run.data, approved, run.operator).remarks
         run.outcome.last_drop_version = domain.state.version + 1
-        run.note(*copies.describe_replaced_secrets(domain.state))
+        run.outcome.dropped += 1
+        run.outcome.remarks += copies.describe_replaced_secrets(domain.state, run.data)
         _wait_for_documents(run.outcome.last_drop_version)
         if number < len(keys):
             run.dialog.report_progress(f"domain keys left to drop in {run.region}: {len(keys) - number}")
@@ -247,23 +305,18 @@ def back_up_new_secrets(run: Run) -> None:
         run.note(f"take a backup with the new root secrets now: {suggest_proved_backup(run.data)}")
 
 
-def _show_consequences(
-    run: Run, status: RotationStatus, old: Sequence[DomainKeyId], erasures: Sequence[Erasure]
-) -> None:
-    doomed = [erasure.describe() for erasure in erasures if not erasure.domain_keys.isdisjoint(old)]
+def _show_consequences(run: Run, scope: Scope, erasures: Sequence[Erasure]) -> None:
+    doomed = [erasure.describe() for erasure in erasures if erasure.key in scope.erasures]
     lost = "older copies of expired, deleted or suspended key material"
     run.dialog.report_progress(
-        f"domain keys to drop: {len(old)}; afterwards, the active modules of {run.region} can no longer recover "
-        + (f"{lost}, or these keys:" if doomed else lost),
+        f"domain keys to drop: {len(scope.domain_keys)}; afterwards, the active modules of {run.region} "
+        f"can no longer recover {lost}{', or these keys:' if doomed else ''}",
         *doomed,
     )
     if not run.options.is_confirmed:  # the result says both again, so they matter here only for the answer
         state = read_state()
         _, warning = find_remaining_copies(run.data, state.version + 1)
-        run.dialog.report_progress(*copies.describe_replaced_secrets(state))
-        run.dialog.report_progress(warning.text, *warning.details)
-    if refusals := sum(count.refusals for count in status.counts if count.domain_key in old):
-        run.dialog.report_progress(f"warning: {refusals} requests have needed the old domain key since its retirement")
+        report_remarks(run.dialog, [*copies.describe_replaced_secrets(state, run.data), warning])
 
 
 def _require_only_erasures(old: Sequence[DomainKeyId], erasures: Sequence[Erasure]) -> None:
@@ -293,12 +346,13 @@ def approve_on_host(
     approval: Approval, directory: Path, confirmed: set[bytes], run: Run, domain: DomainDirectory, plan: PlannedDrop
 ) -> change_request.ApprovedRequest | None:
     """Ask once for a series of drops, and sign the next. ``directory`` is where the operator has run the command."""
-    if not (approval.yes or plan.change.key in confirmed or run.dialog.confirm(QUESTION)):
-        if not any(is_quorum_for_drop(domain.state, operator.id) for operator in domain.state.operators):
+    if not (approval.yes or plan.is_agreed or plan.change.key in confirmed):
+        try:
+            require_agreement(run.dialog)
+        except errors.ForbiddenError:
+            if any(is_quorum_for_drop(domain.state, operator.id) for operator in domain.state.operators):
+                raise
             return None
-        raise errors.ForbiddenError(
-            "no domain key was dropped, because you did not confirm", "type yes on a terminal, or add --yes"
-        )
     confirmed.update(plan.later_keys)
     try:
         with chdir(directory):

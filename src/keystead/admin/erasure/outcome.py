@@ -38,6 +38,9 @@ class Outcome(msgspec.Struct):
     remarks: list[Remark] = []
     last_drop_version: int = 0
     """The domain version of this run's last drop; 0 if it has dropped nothing."""
+    dropped: int = 0
+    """How many domain keys this run has dropped."""
+    has_begun_rotation: bool = False
 
     def add(self, part: Outcome) -> None:
         """Add another region, or another answer of a remote host."""
@@ -47,17 +50,22 @@ class Outcome(msgspec.Struct):
         self.other_backups += [file for file in part.other_backups if file not in self.other_backups]
         self.unfinished += part.unfinished
         self.remarks += part.remarks
+        self.dropped += part.dropped
+        self.has_begun_rotation |= part.has_begun_rotation
 
 
 def build_result(outcome: Outcome, place: str, output: Path) -> Result:
     """Return the receipts, then what is not final, and then the details."""
     verdict = list(outcome.unfinished)
+    if outcome.dropped and not outcome.receipts:
+        verdict.insert(0, Remark(f"old domain keys dropped: {outcome.dropped}"))
     if outcome.waiting_for:
         verdict.append(Remark("not finished; run this command again after these steps:", outcome.waiting_for))
     elif not outcome.receipts:
         verdict.append(Remark(f"no erasure is pending in {place}, and {output} lacks no receipt"))
     return Result(
         report={field: getattr(outcome, field) for field in ("receipts", "backups", "waiting_for", "other_backups")},
+        changed=bool(outcome.receipts or outcome.dropped or outcome.has_begun_rotation),
         lines=[receipt.format_line() for receipt in outcome.receipts],
         remarks=_remove_repetitions([*verdict, *outcome.remarks]),
         status=ExitStatus.WAITING if outcome.waiting_for else ExitStatus.DONE,

@@ -11,7 +11,7 @@ from keystead.host.advice import format_command
 from keystead.host.questions import require_yes
 from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.output.result import Remark, Result
 
 
 def has_forgotten_users(data: Path) -> bool:
@@ -21,7 +21,7 @@ def has_forgotten_users(data: Path) -> bool:
     return False
 
 
-def accept_loss_of_users(data: Path, *, yes: bool, as_json: bool) -> int:
+def accept_loss_of_users(data: Path, *, yes: bool) -> Result:
     """Declare this host's users the newest ones, so that it authenticates again; raises OperatorError."""
     require_yes("Users that were removed and credentials that were revoked will work again. Accept this?", yes=yes)
     disk = HostDisk(data / AUTHENTICATION_SERVICE)
@@ -30,12 +30,9 @@ def accept_loss_of_users(data: Path, *, yes: bool, as_json: bool) -> int:
         # The higher generation also settles the matter for the other hosts, and for later comparisons with the target.
         credentials.replace_keys([SealingKeyPurpose.REGISTER], HostClock().now(), after_version=lost)
         write_notice_record(disk, NoticeRecord(lost))
-    if as_json:
-        print_json({"accepted": {"users": True}})
-    else:
-        print_lines("the loss of the newer users is accepted, and this host authenticates again")
-    print_message(
+    step = Remark(
         "next: repeat the lost changes of users, especially those that revoked access",
-        f"no loss of keys was accepted; see what else this host lacks with {format_command('status', data=data)}",
+        [f"no loss of keys was accepted; see what else this host lacks with {format_command('status', data=data)}"],
     )
-    return ExitStatus.DONE
+    verdict = "the loss of the newer users is accepted, and this host authenticates again"
+    return Result(report={"accepted": {"users": True}}, changed=True, lines=[verdict], remarks=[step])

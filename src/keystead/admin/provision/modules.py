@@ -11,13 +11,17 @@ from typing import Final
 from msgspec import structs
 
 from keystead import errors
-from keystead.admin.domain import changes, documents, peers
-from keystead.admin.domain.requests import RequestOptions, create_request_to_add_module, request_change
+from keystead.admin.domain import documents, goals, peers
+from keystead.admin.domain.requests import (
+    RequestOptions,
+    create_request_to_add_module,
+    report_no_change,
+    request_module_removal,
+)
 from keystead.admin.provision.changes.add_module import start_module, take_module_down
 from keystead.admin.provision.changes.add_service import find_host_name
 from keystead.admin.provision.module_retirement import destroy_sealing_key
 from keystead.admin.provision.setup.production_host import lock_state_directory
-from keystead.core.domain.change_request import RemoveMember
 from keystead.core.domain.state import DomainState, Member, MemberRole, compute_module_fingerprint
 from keystead.core.protocols.module_session.messages import (
     Identify,
@@ -38,9 +42,10 @@ from keystead.host.service_names import (
     read_module_list,
     write_module_list,
 )
-from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, choose_error_type, confirm, print_message
 from keystead.host.waiting import poll_async
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark, Result
 from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.signatures import IdentityPublicKey
@@ -54,7 +59,7 @@ _STARTUP_ERROR_PREFIX: Final = "keystead: "
 
 def add_module(
     data: Path, root_slot: str | None, fingerprint: str | None, options: RequestOptions, device: Path | None = None
-) -> int:
+) -> Result:
     """Start another module, and request its addition to the domain. Reuses a module that is already started.
 
     ``device`` is a file that describes the hardware security module in which to store the root secret.
@@ -141,7 +146,7 @@ def _start_supervised_module(
     return name
 
 
-def remove_module(data: Path, name: str, options: RequestOptions) -> int:
+def remove_module(data: Path, name: str, options: RequestOptions) -> Result:
     """Request the removal of a module from the domain. Once it is removed, have it destroy its key, and stop it."""
     source, options = _make_paths_absolute(data, options)
     state = documents.read_domain(source).state
@@ -151,48 +156,67 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> int:
     host = find_host_name(source.data, state) if is_production else ""
     local_name = name.removeprefix(f"{host}-") if host else name
     is_local = local_name in read_module_list(source.data)
-    was_member = _is_member(state, name)
-    if was_member:
-        status = request_change(source, lambda state, _: RemoveMember(changes.find_module_id(state, name)), options)
+    if _is_member(state, name):
+        removal = request_module_removal(source, name, options)
         repetition = format_command("module", "remove", name, data=data)
         if not is_local:
-            print_message(
-                f"this command does not stop {name}, because it does not run here",
-                f"once the change is installed, have it destroy its key on its own host: {repetition}",
-            )
-        elif not options.sign_with:
-            print_message(f"once the request is installed, have the module destroy its key: {repetition}")
-        if status != ExitStatus.DONE or not options.sign_with or not is_local:
-            return status
-    elif not is_local or (host and _is_member(state, f"{host}-{local_name}")):
-        raise errors.NotFoundError(
-            f"there is no module {name} on this host", f"{format_command('status')} lists the modules"
-        )
-    status = _retire_module(source, local_name, options, may_be_lost=not was_member)
+            step = f"once the change is installed, have it destroy its key on its own host: {repetition}"
+            return _add_remark(removal, f"this command does not stop {name}, because it does not run here", step)
+        if not options.sign_with:
+            return _add_remark(removal, f"once the request is installed, have the module destroy its key: {repetition}")
+        second = _retire_module(source, local_name, options, may_be_lost=False)
+        lines, remarks = [*removal.lines, *second.lines], [*removal.remarks, *second.remarks]
+        result = structs.replace(removal, lines=lines, remarks=remarks, status=second.status)
+    elif is_local and not (host and _is_member(state, f"{host}-{local_name}")):
+        result = _retire_module(source, local_name, options, may_be_lost=True)
+    else:
+        return _report_earlier_removal(source, name)
     if is_production:
-        print_message(f"this command does not stop {name}", "to stop it, see docs/how-to/add-and-remove-modules.md")
-        return status
+        advice = "to stop it, see docs/how-to/add-and-remove-modules.md"
+        return _add_remark(result, f"this command does not stop {name}", advice)
     _chdir_to_data_directory(source.data)
     stop_module(source.data, name)
-    print_message(f"keystead up will stop {name}, if it runs; its audit trail stays in {source.data / name}")
-    return status
+    remark = f"keystead up will stop {name}, if it runs; its audit trail stays in {source.data / name}"
+    return _add_remark(structs.replace(result, changed=True), remark)
+
+
+def _add_remark(result: Result, text: str, *details: str) -> Result:
+    return structs.replace(result, remarks=[*result.remarks, Remark(text, details)])
+
+
+def _report_earlier_removal(source: documents.DomainDocumentLocation, name: str) -> Result:
+    states = documents.list_states(documents.read_domain(source))
+    removed = goals.find_removed(name, states, lambda state: state.members)
+    if removed is None:
+        raise errors.NotFoundError(
+            f"there is no module {name} on this host, and the domain has removed none of that name",
+            f"{format_command('status')} lists the modules",
+        )
+    result = report_no_change(f"{removed.name} is already removed")
+    if any(holder.module == removed.id and holder.may_still_exist for holder in states[-1].holders):
+        advice = "see docs/how-to/shred-a-key.md#if-a-receipt-stays-pending"
+        return _add_remark(
+            result, "the destruction of its key is not recorded, so its disk may open domain keys", advice
+        )
+    return result
 
 
 def _retire_module(
     source: documents.DomainDocumentLocation, name: str, options: RequestOptions, *, may_be_lost: bool
-) -> int:
+) -> Result:
     """Return WAITING if a module keeps its key, unless it was declared lost. That must not keep it from stopping."""
     try:
         return destroy_sealing_key(source, name, options)
     except (errors.PeerUnavailable, errors.Refusal) as error:
         directory = source.data / name
-        print_message(
+        warning = Remark(
             f"{name} has not destroyed its key, so {directory} may still decrypt domain keys: {error}",
-            "delete it once its audit trail is archived, and follow docs/how-to/incidents.md if it was copied",
+            ["delete it once its audit trail is archived, and follow docs/how-to/incidents.md if it was copied"],
         )
         # Nobody tells a module that it was declared lost.
         is_lost = isinstance(error, errors.StillMember) or not presence.exists(directory / module_file.FILE_NAME)
-        return ExitStatus.DONE if may_be_lost and is_lost else ExitStatus.WAITING
+        status = ExitStatus.DONE if may_be_lost and is_lost else ExitStatus.WAITING
+        return Result(changed=False, remarks=[warning], status=status)
 
 
 def _chdir_to_data_directory(data: Path) -> None:
@@ -210,7 +234,6 @@ def _make_paths_absolute(
         output=None if options.output is None else options.output.resolve(),
         lifetime_ms=options.lifetime_ms,
         sign_with=tuple(key.resolve() for key in options.sign_with),
-        as_json=options.as_json,
         output_directory=Path.cwd(),
     )
 
@@ -284,14 +307,10 @@ def _confirm_fingerprint(name: str, actual: str, expected: str | None, log: str)
         )
 
 
-def show_fingerprint(address: str, *, as_json: bool) -> int:
-    """Print the fingerprint of the module at an address."""
+def show_fingerprint(address: str) -> Result:
+    """Return the fingerprint of the module at an address."""
     fingerprint = fetch_fingerprint(address)
-    if as_json:
-        print_json({"address": address, "fingerprint": fingerprint})
-    else:
-        print_lines(fingerprint)
-    return ExitStatus.DONE
+    return Result(report={"address": address, "fingerprint": fingerprint}, lines=[fingerprint])
 
 
 def fetch_fingerprint(address: str) -> str:

@@ -13,9 +13,9 @@ import msgspec
 
 from keystead.admin.backup.restore.start_advice import format_start_command
 from keystead.admin.domain import files
-from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.domain.other_regions import warn_of_other_regions
-from keystead.admin.domain.peers import derive_domain_mark
+from keystead.admin.domain.documents import DomainDocumentLocation, find_installed_version, list_states, read_domain
+from keystead.admin.domain.other_regions import describe_other_regions
+from keystead.admin.domain.peers import LocalServicesClient, derive_domain_mark
 from keystead.admin.domain.requests import RequestOptions, write_request
 from keystead.admin.domain.statement_fingerprint import describe_new_fingerprint
 from keystead.admin.recovery import following
@@ -32,21 +32,30 @@ from keystead.backup.state.restored_version import is_at_restored_version
 from keystead.core.domain import change_request
 from keystead.core.domain.backup_secrets import collect_recovery_member_ids
 from keystead.core.domain.change_request import ApprovedRequest, RecoverDomain
+from keystead.core.domain.holders import verify_destruction_attestation
 from keystead.core.domain.recovery import plan_next_disaster_recovery_step
 from keystead.core.domain.state import DomainState, Member, MemberRole, RootSlotKind
 from keystead.core.protocols.module_session.messages import (
     UNSOLICITED_CALL_NUMBER,
-    ModulePublicKeysResponse,
     Response,
     encode_reply,
 )
 from keystead.core.text import decode_text, find_lookalike
-from keystead.errors import ForbiddenError, FormatError, NotFoundError, Refusal, UsageError
+from keystead.errors import (
+    ForbiddenError,
+    FormatError,
+    NotFoundError,
+    OperatorError,
+    PeerUnavailable,
+    Refusal,
+    UsageError,
+)
 from keystead.host import data_directory, safe_paths, service_names, system
 from keystead.host.small_files import read_small_file
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import print_message
 from keystead.identifiers import ModuleId
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.primitives import passphrases, presence, process_hardening, secret, self_test
 from keystead.primitives.randomness import SystemRandomness
@@ -223,9 +232,7 @@ def list_modules_added_by_recovery(data: Path, state: DomainState, approved: App
     return names
 
 
-def create_offline_recovery_member(
-    medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
-) -> int:
+def create_offline_recovery_member(medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path) -> Result:
     """Create a recovery member, and write its identity to a file."""
     domain = read_domain(source)
     _harden_process()
@@ -233,22 +240,22 @@ def create_offline_recovery_member(
     passphrase = choose_passphrase(medium.passphrase_file) if is_new else unlock_medium(medium)
     with create_recovery_member(medium.directory, domain, passphrase) as member:
         identity = member.get_public_identity()
-    if not is_new:
-        print_message(f"{medium.directory} already has a recovery member, so no new one was created")
-    print_message(
-        f"move {medium.directory} and its passphrase off the hosts that run Keystead, and store them apart",
-        "once the member is added, backups leave the root secrets out by default, and open no key without it",
-    )
     request = ("add-module", "recovery", f"file:{output}", "--offline")
-    _write_response(output, identity, request, derive_domain_mark(domain.state.domain), as_json=as_json)
-    if not as_json:
-        print_lines(identity.fingerprint)
+    result = _write_response(output, identity, request, derive_domain_mark(domain.state.domain))
+    remarks = [] if is_new else [Remark(f"{medium.directory} already has a recovery member, so no new one was created")]
+    remarks.append(
+        Remark(
+            f"move {medium.directory} and its passphrase off the hosts that run Keystead, and store them apart",
+            ["once the member is added, backups leave the root secrets out by default, and open no key without it"],
+        )
+    )
     if source.directory is None:
-        warn_of_other_regions(source.data, "this member can recover only one region; each needs its own")
-    return ExitStatus.DONE
+        remarks += describe_other_regions(source.data, "this member can recover only one region; each needs its own")
+    report = {"written": str(output), "fingerprint": identity.fingerprint}
+    return msgspec.structs.replace(result, report=report, lines=[identity.fingerprint], remarks=remarks)
 
 
-def write_offer(medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool) -> int:
+def write_offer(medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path) -> Result:
     """Write the recovery member's proposed sealing key, a public key, to the file ``output``.
 
     Once a quorum approves it (``keystead domain request renew-holder``), domain keys are encrypted to this key.
@@ -264,8 +271,7 @@ def write_offer(medium: RecoveryMemberFiles, source: DomainDocumentLocation, out
         if offer is None:
             _follow_running_domain(member, domain, source, yes=medium.yes)
             offer = member.propose_sealing_key()
-        _write_response(output, offer, ("renew-holder", f"file:{output}"), as_json=as_json)
-    return ExitStatus.DONE
+        return _write_response(output, offer, ("renew-holder", f"file:{output}"))
 
 
 def _follow_running_domain(
@@ -297,9 +303,7 @@ def _read_domain_of_original(source: DomainDocumentLocation, *, yes: bool) -> Do
     return domain
 
 
-def write_destruction_confirmation(
-    medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path, *, as_json: bool
-) -> int:
+def write_destruction_confirmation(medium: RecoveryMemberFiles, source: DomainDocumentLocation, output: Path) -> Result:
     """Destroy the recovery member's old sealing keys, and write a signed confirmation to ``output``.
 
     Sealing keys are the private keys with which a module decrypts domain keys.
@@ -308,19 +312,32 @@ def write_destruction_confirmation(
     with _open_recovery_member(medium, domain) as member:
         _follow_running_domain(member, domain, source, yes=medium.yes)
         confirmation = member.confirm_sealing_keys_are_destroyed()
-        request: tuple[str, ...] = ("record-destruction", f"file:{output}")
-        if not member.has_outstanding_sealing_keys():
-            request = ()
-            print_message(
-                "the domain lists no old sealing key of this recovery member, so there is nothing to attest",
-                f"to replace the current key, run {format_command('recovery', 'offer')}, have the request approved, "
-                "and repeat this command with up-to-date domain documents",
-            )
-        _write_response(output, confirmation, request, as_json=as_json)
-    return ExitStatus.DONE
+        attestation = _prefer_saved_attestation(output, confirmation.attestation, domain.state.domain)
+        confirmation = msgspec.structs.replace(confirmation, attestation=attestation)
+        if member.has_outstanding_sealing_keys():
+            return _write_response(output, confirmation, ("record-destruction", f"file:{output}"))
+        result = _write_response(output, confirmation, ())
+    advice = (
+        f"to replace the current key, run {format_command('recovery', 'offer')}, have the request approved, "
+        "and repeat this command with up-to-date domain documents"
+    )
+    remark = Remark(
+        "the domain lists no old sealing key of this recovery member, so there is nothing to attest", [advice]
+    )
+    return msgspec.structs.replace(result, headlines=[remark, *result.headlines])
 
 
-def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> int:
+def _prefer_saved_attestation(file: Path, attestation: bytes, domain: bytes) -> bytes:
+    """Return the attestation of an earlier run if it says the same, because signatures differ each time."""
+    with suppress(OperatorError, PeerUnavailable, Refusal):
+        if presence.is_file(file):
+            saved = LocalServicesClient(Path()).request_sealing_key_destruction(f"file:{file}")
+            if verify_destruction_attestation(domain, saved) == verify_destruction_attestation(domain, attestation):
+                return saved
+    return attestation
+
+
+def begin_recovery(data: Path, name: str | None, options: RequestOptions) -> Result:
     """Create new modules, and write the change request for the next recovery step.
 
     The steps lead to a domain that consists only of the new modules and the recovery member.
@@ -347,12 +364,18 @@ def _warn_about_weaker_root_slots(state: DomainState) -> None:
         )
 
 
-def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, as_json: bool) -> int:
+def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles) -> Result:
     """Apply an approved recovery request, using the recovery member.
 
     A recovery can take several requests. The last request adds the new modules to the domain.
     """
     request, domain = files.read_approved_request(approved), read_domain(DomainDocumentLocation(data=data))
+    if version := find_installed_version(domain, change_request.CODEC.decode(request.request)):
+        earlier = [state for state in list_states(domain) if state.version < version][-1]
+        names = list_modules_added_by_recovery(data.resolve(), earlier, request)
+        remarks = list(_list_next_steps(data, earlier, names)) if version == domain.state.version else []
+        line = f"this request is already installed, as version {version}"
+        return Result(report={"installed": version, "modules": names}, changed=False, lines=[line], remarks=remarks)
     names = list_modules_added_by_recovery(data.resolve(), domain.state, request)
     documents = DomainTokenFiles(system.HostDisk(data.resolve() / data_directory.DOMAIN_DIRECTORY, public=True))
 
@@ -366,23 +389,25 @@ def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles, *, 
         # A rejected request must leave the list alone, and a repetition after the publication could not write it.
         before = domain.state
         version = member.apply_approved_change(request, documents, switch_to_new_modules)
-    if as_json:
-        print_json({"installed": version, "modules": names})
-    elif names:
-        print_lines(f"version {version} continues with {', '.join(names)}")
-    else:
-        print_lines(f"version {version} is installed at the recovery member, and new modules cannot join yet")
-    if names:
-        for remark in describe_new_fingerprint(before, read_domain(DomainDocumentLocation(data=data)).state):
-            print_message(remark.text)
-        warn_of_other_regions(data, "this recovered only one region; repeat it for each whose modules are lost")
-        print_message(
-            f"next: {format_start_command(data)}",
-            "then mark the recovery member as offline again, with the command that status --check prints",
-        )
-    else:
-        print_message(f"next: {format_command('recovery', 'begin', data=data)}")
-    return ExitStatus.DONE
+    outcome = "is installed at the recovery member, and new modules cannot join yet"
+    return Result(
+        report={"installed": version, "modules": names},
+        changed=True,
+        lines=[f"version {version} continues with {', '.join(names)}" if names else f"version {version} {outcome}"],
+        remarks=list(_list_next_steps(data, before, names)),
+    )
+
+
+def _list_next_steps(data: Path, before: DomainState, new_modules: Sequence[str]) -> Iterator[Remark]:
+    if not new_modules:
+        yield Remark(f"next: {format_command('recovery', 'begin', data=data)}")
+        return
+    yield from describe_new_fingerprint(before, read_domain(DomainDocumentLocation(data=data)).state)
+    yield from describe_other_regions(data, "this recovered only one region; repeat it for each whose modules are lost")
+    yield Remark(
+        f"next: {format_start_command(data)}",
+        ["then mark the recovery member as offline again, with the command that status --check prints"],
+    )
 
 
 def _check_member_can_recover(member: RecoveryMember, domain: DomainDirectory, data: Path, *, yes: bool) -> None:
@@ -436,12 +461,10 @@ def _lock_data_directory(data: Path) -> IO[bytes]:
 
 
 def _write_response(
-    output: Path, response: Response, request: Sequence[str], number: int = UNSOLICITED_CALL_NUMBER, *, as_json: bool
-) -> None:
+    output: Path, response: Response, request: Sequence[str], number: int = UNSOLICITED_CALL_NUMBER
+) -> Result:
     """Write the recovery member's response to a file, in the wire format that security modules use."""
-    files.write_output(output, encode_reply(number, response))
-    if as_json:
-        fingerprint = {"fingerprint": response.fingerprint} if isinstance(response, ModulePublicKeysResponse) else {}
-        print_json({"written": str(output), **fingerprint})
+    is_new = files.write_output(output, encode_reply(number, response))
     next_step = f"; next: {format_command('domain', 'request', *request)}" if request else ""
-    print_message(f"written: {output}{next_step}")
+    verdict = Remark(f"{'' if is_new else 'already '}written: {output}{next_step}")
+    return Result(report={"written": str(output)}, changed=is_new, headlines=[verdict])

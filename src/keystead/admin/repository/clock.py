@@ -16,10 +16,11 @@ from keystead.host.questions import require_yes
 from keystead.host.retention_clock import CLOCK_HISTORY_FILE, RetentionClock
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import print_message
 from keystead.host.waiting import poll_async
 from keystead.identifiers import KeyId
 from keystead.output.formatting import format_time
+from keystead.output.result import Result
 from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.keys import held_keys
 from keystead.primitives import presence
@@ -107,12 +108,13 @@ async def read_clock_report(
     return report
 
 
-def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
+def confirm_clock(data: Path, *, yes: bool) -> Result:
     """Let the skipped time count in all regions of a data directory; raises OperatorError."""
     require_installation(data)
     regions = read_region_installations(data)
     reports = []
     lines = []
+    changed = False
     try:
         for directory, installation in regions.items():
             repository = locate_repository(directory)
@@ -127,18 +129,17 @@ def confirm_clock(data: Path, *, yes: bool, as_json: bool) -> int:
         print_message(f"this host's clock says {format_time(HostClock().now())}", *lines)
         require_yes("Is the clock right, and may all keys, material and backups that are due be destroyed?", yes=yes)
         for directory in regions:
-            confirm_region(directory)
+            changed |= confirm_region(directory)
     except RepositoryError as error:
         status = format_command("status", data=data)
         raise UnreachableError(f"cannot confirm the clock in the database: {error}", f"check {status}") from None
-    if as_json:
-        print_json({"confirmed": reports})
-    else:
-        print_lines(
-            "the clock is confirmed: whatever is due will be destroyed. A key that status lists as held until a date "
-            "is kept until then"
-        )
-    return ExitStatus.DONE
+    if not (changed or reports):
+        return Result(report={"confirmed": []}, changed=False, lines=["nothing waits for a confirmation of the clock"])
+    verdict = (
+        "the clock is confirmed: whatever is due will be destroyed. A key that status lists as held until a date "
+        "is kept until then"
+    )
+    return Result(report={"confirmed": reports}, changed=True, lines=[verdict])
 
 
 def _require_complete_list(report: ClockReport) -> None:
@@ -149,24 +150,34 @@ def _require_complete_list(report: ClockReport) -> None:
         )
 
 
-def confirm_region(data: Path) -> None:
-    """Let the skipped time count in one region; raises OperatorError, RepositoryError."""
-    _confirm_for_retention(data)
-    asyncio.run(_confirm_for_keys(data))
+def confirm_region(data: Path) -> bool:
+    """Let the skipped time count in one region, and return whether that changed anything.
+
+    Raises OperatorError, RepositoryError.
+    """
+    had_gaps = _confirm_for_retention(data)
+    return asyncio.run(_confirm_for_keys(data)) or had_gaps
 
 
-async def _confirm_for_keys(data: Path) -> None:
+async def _confirm_for_keys(data: Path) -> bool:
+    """Return whether a clock that was ahead had extended the wait after a loss."""
     async with open_database_context(locate_repository(data)) as database:
-        await held_keys.record_confirmation(database, HostClock().now())
+        record, now = await held_keys.read_clock_record(database), HostClock().now()
+        await held_keys.record_confirmation(database, now)
+    return record is not None and record.lost_until > now
 
 
-def _confirm_for_retention(data: Path) -> None:
-    clock = HostClock()
+def _confirm_for_retention(data: Path) -> bool:
+    """Return whether a service had gaps."""
+    clock, had_gaps = HostClock(), False
     for file in presence.glob(data, f"*/{CLOCK_HISTORY_FILE}"):
         try:
             with act_as_owner(file.parent):
-                RetentionClock(HostDisk(file.parent, writer="operator"), clock, clock.now()).confirm()
+                retention = RetentionClock(HostDisk(file.parent, writer="operator"), clock, clock.now())
+                had_gaps |= retention.has_gaps()
+                retention.confirm()
         except OSError as error:
             raise OperatorError(
                 f"cannot write {file}: {error.strerror}", "check its permissions and the free space, and try again"
             ) from None
+    return had_gaps

@@ -26,14 +26,17 @@ from keystead.host.data_directory import (
     find_shared_services_directory,
     locate_repository,
 )
+from keystead.host.exit_status import EXIT_STATUSES
 from keystead.host.questions import require_yes
 from keystead.host.service_names import AUTHENTICATION_SERVICE, COORDINATOR_SERVICE
 from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus, print_message
 from keystead.identifiers import KeyId, key_id_from_arn
 from keystead.output.coverage import Coverage, Unread
 from keystead.output.formatting import format_command, format_time
+from keystead.output.printing import print_result
+from keystead.output.result import Remark, Result
 from keystead.persistence.database import Database
 from keystead.persistence.domain.backups import read_last_test
 from keystead.persistence.engines import sqlite
@@ -121,25 +124,26 @@ async def _suggest_alternative_to_recovery(data: Path, database: Database) -> st
     return recovery_safeguards.suggest_alternative(await recovery_safeguards.build_plan(data, database), data)
 
 
-def print_lost_changes(data: Path, *, as_json: bool) -> int:
-    """Print the committed changes that the database has lost, and the affected keys; raises OperatorError."""
-    report = _run_on_database(data, partial(_read_report, data, as_json=as_json))
-    if as_json:
-        print_json(report)
-    elif report.changes and not report.reported_by:
-        print_message(f"next: start Keystead, and then run this again: {get_layout().advise_start()}")
+def show_lost_changes(data: Path) -> Result:
+    """Return the committed changes that the database has lost, and the affected keys; raises OperatorError."""
+    report, lines = _run_on_database(data, partial(_read_report, data))
+    step = ""
+    if report.changes and not report.reported_by:
+        step = f"next: start Keystead, and then run this again: {get_layout().advise_start()}"
     elif report.changes:
-        alternative = _run_on_database(data, partial(_suggest_alternative_to_recovery, data))
-        print_message(alternative or f"next: {format_command('repository', 'recover', data=data)}")
+        step = f"next: {format_command('repository', 'recover', data=data)}"
+        with suppress(OperatorError):  # the list is of use without the domain's documents
+            step = _run_on_database(data, partial(_suggest_alternative_to_recovery, data)) or step
     elif problem := _run_on_database(data, partial(_check_for_rolled_back_keys, data, data)):
-        print_message(f"next: {problem.next_step}")
-    return report.coverage.report()
+        step = f"next: {problem.next_step}"
+    remarks = [*([Remark(step)] if step else []), *report.coverage.list_remarks()]
+    return Result(report=report, lines=lines, remarks=remarks, status=report.coverage.status)
 
 
 def recover_lost_changes(
-    data: Path, copy: Path | None, save_in: Path | None, destroy: Sequence[str], *, yes: bool, as_json: bool
-) -> int:
-    """Restore the missing changes, including those in the journal ``copy``; raises OperatorError if some remain.
+    data: Path, copy: Path | None, save_in: Path | None, destroy: Sequence[str], *, yes: bool
+) -> Result:
+    """Restore the missing changes, including those in the journal ``copy``; raises OperatorError.
 
     Nothing changes until the plan has been checked, shown and confirmed, and the database is saved in ``save_in``.
     ``destroy`` has the keys whose destruction the operator confirms, in case only a backup target has it.
@@ -161,7 +165,7 @@ def recover_lost_changes(
         recovered = _save_database_and_recover(
             data, copy, save_in or recovery_safeguards.locate_saved_databases(data), review
         )
-    return _report_recovery(data, plan, recovered, sorted(review.unconfirmed), as_json=as_json)
+    return _report_recovery(data, plan, recovered, sorted(review.unconfirmed))
 
 
 async def _resolve_confirmed_keys(
@@ -186,33 +190,35 @@ async def _list_changes_in_file(copy: Path | None, database: Database) -> set[by
     return digests
 
 
-def _report_recovery(
-    data: Path, plan: RecoveryPlan, recovered: int, unconfirmed: Sequence[KeyId], *, as_json: bool
-) -> int:
-    remaining = _run_on_database(data, lost_changes.summarize_losses)
-    if as_json:
-        count = 0 if remaining is None else remaining.changes
-        print_json({"recovered": recovered, "remaining": count, "unconfirmed_keys": unconfirmed})
-    else:
-        print_lines(f"changes recovered: {recovered}")
+def _report_recovery(data: Path, plan: RecoveryPlan, recovered: int, unconfirmed: Sequence[KeyId]) -> Result:
+    losses = _run_on_database(data, lost_changes.summarize_losses)
+    remaining, remarks = 0 if losses is None else losses.changes, []
+    failure: OperatorError | None = None
     if unconfirmed:
-        raise destructions.build_unconfirmed_error(
-            unconfirmed, data, recovery_safeguards.suggest_alternative(plan, data)
-        )
-    if remaining is not None:
+        alternative = recovery_safeguards.suggest_alternative(plan, data)
+        failure = destructions.build_unconfirmed_error(unconfirmed, data, alternative)
+    elif losses is not None:
         step = recovery_safeguards.suggest_alternative(plan, data)
         step = step or f"list the keys with {format_command('repository', 'losses', data=data)}"
-        raise OperatorError(
-            f"{remaining.changes} of the changes cannot be recovered, because their keys were modified afterwards "
+        failure = OperatorError(
+            f"{remaining} of the changes cannot be recovered, because their keys were modified afterwards "
             "or because earlier changes are missing too",
             f"{step}, and see {LOST_CHANGES_DOCS_PATH}",
         )
-    if recovered:
-        # A continuous backup does not continue the full backups that were taken in the lost period.
-        print_message(f"next: take a full backup: {suggest_proved_backup(data)}")
-    if problem := _run_on_database(data, partial(_check_for_rolled_back_keys, data, data)):
-        raise OperatorError(f"{problem.what}, and this command cannot repair that", problem.next_step)
-    return ExitStatus.DONE
+    else:
+        if recovered:  # a continuous backup does not continue the full backups that were taken in the lost period
+            remarks.append(Remark(f"next: take a full backup: {suggest_proved_backup(data)}"))
+        if problem := _run_on_database(data, partial(_check_for_rolled_back_keys, data, data)):
+            failure = OperatorError(f"{problem.what}, and this command cannot repair that", problem.next_step)
+    if failure:
+        remarks.append(Remark(failure.problem, [*failure.details, failure.next_step]))
+    return Result(
+        report={"recovered": recovered, "remaining": remaining, "unconfirmed_keys": unconfirmed},
+        changed=bool(recovered),
+        lines=[f"changes recovered: {recovered}"],
+        remarks=remarks,
+        status=EXIT_STATUSES[type(failure)] if failure else ExitStatus.DONE,
+    )
 
 
 async def _build_safe_plan(data: Path, copy: Path | None, database: Database) -> RecoveryPlan:
@@ -276,7 +282,7 @@ def _warn_about_overwritten_use(key_id: str) -> None:
     )
 
 
-def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
+def accept_lost_changes(data: Path, *, yes: bool) -> Result:
     """Accept that the missing changes are lost, so that hosts stop reporting them; raises OperatorError.
 
     This starts a new epoch of the change journal, in which the hosts' older copies are ignored.
@@ -285,9 +291,9 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
 
     # Users are a decision of their own, because lost changes of keys can still be recovered afterwards.
     if forgotten_users.has_forgotten_users(data):
-        return forgotten_users.accept_loss_of_users(data, yes=yes, as_json=as_json)
-    report = _run_on_database(data, partial(_read_report, data, as_json=as_json))
-    report.coverage.report()
+        return forgotten_users.accept_loss_of_users(data, yes=yes)
+    report, lines = _run_on_database(data, partial(_read_report, data))
+    print_result(Result(lines=lines, remarks=report.coverage.list_remarks()))
     question = (
         "Keys created by the missing changes will be lost, along with all data encrypted under them. "
         "Keys that were disabled and grants that were revoked will work again. "
@@ -300,19 +306,18 @@ def accept_lost_changes(data: Path, *, yes: bool, as_json: bool) -> int:
     require_yes(question, yes=yes)
     _record_acceptance(data, report)
     epoch = _run_on_database(data, _accept_losses)
-    if as_json:
-        print_json({"epoch": epoch, "accepted": report})
-    else:
-        print_lines(f"the loss is accepted; the database is in epoch {epoch}")
     confirmation = format_command("repository", "confirm-clock", data=data)
-    print_message(
+    steps = Remark(
         "next: restart the security modules one at a time, because they reject records older than those they have seen",
-        *describe_module_restarts(data),
-        "next: repeat the lost changes, especially those that revoked access",
-        f"next: see which deletions and expiries are back, and let them go ahead: {confirmation}",
-        f"next: take a full backup: {suggest_proved_backup(data)}",
+        [
+            *describe_module_restarts(data),
+            "next: repeat the lost changes, especially those that revoked access",
+            f"next: see which deletions and expiries are back, and let them go ahead: {confirmation}",
+            f"next: take a full backup: {suggest_proved_backup(data)}",
+        ],
     )
-    return ExitStatus.DONE
+    verdict = f"the loss is accepted; the database is in epoch {epoch}"
+    return Result(report={"epoch": epoch, "accepted": report}, changed=True, lines=[verdict], remarks=[steps])
 
 
 def _record_acceptance(data: Path, report: LossReport) -> None:
@@ -345,26 +350,24 @@ async def _accept_losses(database: Database) -> int:
     return epoch
 
 
-async def _read_report(data: Path, database: Database, *, as_json: bool) -> LossReport:
-    """Summarize the changes that the database has lost, and print the summary unless the output is JSON."""
+async def _read_report(data: Path, database: Database) -> tuple[LossReport, list[str]]:
+    """Summarize the changes that the database has lost, for programs and for people."""
     losses = await lost_changes.summarize_losses(database)
     keys = tuple(sorted(await lost_changes.count_changes_by_key(database)))
     rolled_back = tuple(await rolled_back_keys.list_keys(database))
     report = LossReport(*losses, keys) if losses else await _find_unreported_losses(data, database)
-    if not as_json:
-        if losses is not None:
-            print_lines(describe_losses(losses))
-        elif report.changes:
-            print_lines(f"the database lacks {report.changes} of the changes in this host's journal")
-        elif report.coverage.unread:
-            print_lines("it is not known whether the database has lost changes")
-        elif not rolled_back:
-            print_lines("no changes are missing")
-        for key_id in rolled_back:
-            print_lines(f"rolled back or deleted key: {key_id}")
-        for affected in report.keys:
-            print_lines(f"affected key: {affected}")
-    return msgspec.structs.replace(report, rolled_back_keys=rolled_back)
+    lines = []
+    if losses is not None:
+        lines.append(describe_losses(losses))
+    elif report.changes:
+        lines.append(f"the database lacks {report.changes} of the changes in this host's journal")
+    elif report.coverage.unread:
+        lines.append("it is not known whether the database has lost changes")
+    elif not rolled_back:
+        lines.append("no changes are missing")
+    lines += [f"rolled back or deleted key: {key_id}" for key_id in rolled_back]
+    lines += [f"affected key: {affected}" for affected in report.keys]
+    return msgspec.structs.replace(report, rolled_back_keys=rolled_back), lines
 
 
 async def _find_unreported_losses(data: Path, database: Database) -> LossReport:

@@ -11,13 +11,13 @@ from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
 from keystead.host.advice import build_missing_installation_error, format_command
 from keystead.host.data_directory import SQLITE_FILE, DataDirectory
 from keystead.host.endpoint import is_production_directory
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
 from keystead.identifiers import DomainId
+from keystead.output.result import Remark, Result
 from keystead.persistence.engines import copying, engine, preflight, sqlite
 from keystead.primitives import presence
 
 
-def move_repository(url: str, data: Path, *, as_json: bool) -> int:
+def move_repository(url: str, data: Path) -> Result:
     """Copy all keys to an empty PostgreSQL database, and switch to it; raises OperatorError.
 
     The switch is the last step, so Keystead keeps using the SQLite file if the move is interrupted.
@@ -29,7 +29,12 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
     installation = directory.read_installation() if presence.is_dir(directory.path) else None
     if installation is None:
         raise build_missing_installation_error(data)
-    if installation.repository is not None and not _is_other_url_of_same_database(url, installation.repository):
+    database = engine.format_display_name(url)
+    if url == installation.repository:
+        return Result(
+            report={"keys": 0, "repository": url}, changed=False, lines=[f"the keys are already in {database}"]
+        )
+    if installation.repository is not None and database != engine.format_display_name(installation.repository):
         raise ForbiddenError(
             f"the keys are already in {engine.format_display_name(installation.repository)}",
             f"see {format_command('status')}",
@@ -58,13 +63,9 @@ def move_repository(url: str, data: Path, *, as_json: bool) -> int:
         ) from None
     finally:
         os.close(lock)
-    if as_json:
-        print_json({"keys": keys, "repository": url})
-    else:
-        print_lines(f"moved {keys} keys to {engine.format_display_name(url)}")
-    print_message(f"keystead up now uses {outcome}")
-    return ExitStatus.DONE
-
-
-def _is_other_url_of_same_database(url: str, stored: str) -> bool:
-    return url != stored and engine.format_display_name(url) == engine.format_display_name(stored)
+    return Result(
+        report={"keys": keys, "repository": url},
+        changed=True,
+        lines=[f"moved {keys} keys to {database}"],
+        remarks=[Remark(f"keystead up now uses {outcome}")],
+    )

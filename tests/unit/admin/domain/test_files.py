@@ -11,6 +11,7 @@ from keystead.core.domain.quorum import QuorumRules
 from keystead.errors import OperatorError
 from keystead.host.system import HostDisk
 from keystead.persistence.domain.domain_directory import publish_genesis_document
+from keystead.primitives.openssh import armor
 from tests.simulators.modules import publish
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
 
@@ -55,10 +56,10 @@ def test_a_file_that_is_not_a_request_is_rejected(content: bytes, tmp_path: Path
 def test_a_signature_file_identifies_its_claimed_signer(parties: Parties, tmp_path: Path) -> None:
     """The operator's id is computed from the key in the signature."""
     encoded = parties.make_change_request(AddDomainKey())
-    files.write_signature(tmp_path / "one.sig", ADA.key.sign(SSHSIG_NAMESPACE, encoded))
+    files.write_output(tmp_path / "one.sig", armor(ADA.key.sign(SSHSIG_NAMESPACE, encoded)).encode())
     (found,) = files.read_signatures([tmp_path / "one.sig"])
     assert found.operator == ADA.operator.id
-    files.write_signature(tmp_path / "other.sig", ADA.key.sign("another", encoded))
+    files.write_output(tmp_path / "other.sig", armor(ADA.key.sign("another", encoded)).encode())
     with pytest.raises(OperatorError, match="another namespace"):
         files.read_signatures([tmp_path / "other.sig"])
 

@@ -4,9 +4,11 @@ import re
 
 from msgspec.structs import replace
 
-from keystead.admin.domain.overview import build_state_report, print_state
+from keystead.admin.domain.overview import build_state_report, describe_state
 from keystead.core.domain.change_preview import describe_operator, describe_sealing_key_of_module, explain_terms
 from keystead.core.domain.state import Permission, SealingKeyStatus
+from keystead.output.printing import print_result
+from keystead.output.result import Result
 from tests.simulators.bounded_domain import SALT_SWITCH, BoundedDomain
 
 UNCLEAR_WORDS = re.compile(r"\bslot|holder|(?<!-)constitutional|(?<!-)salted")
@@ -17,7 +19,7 @@ def test_the_text_of_a_domain_has_no_unexplained_term(capsys):
     domain.change(SALT_SWITCH)
     report = build_state_report(domain.state, bytes(32))
     assert UNCLEAR_WORDS.findall(str(report.state)) == ["holder"]  # the name of a member in JSON
-    print_state(report)
+    print_result(Result(lines=describe_state(report)))
     printed = capsys.readouterr().out
     assert UNCLEAR_WORDS.findall(printed) == []
     assert "(govern: approve changes to the domain)" in printed

@@ -9,7 +9,7 @@ from threading import Event, Thread
 import msgspec
 import pytest
 
-from keystead.admin.domain.rotation import build_rotation_report, print_rotation
+from keystead.admin.domain.rotation import build_rotation_report, describe_rotation
 from keystead.cli.app import run_cli
 from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols.coordination import (
@@ -27,6 +27,8 @@ from keystead.core.protocols.coordination import (
 from keystead.errors import RotationDenied
 from keystead.host.terminal import ExitStatus
 from keystead.identifiers import DomainId
+from keystead.output.printing import print_result
+from keystead.output.result import Result
 from keystead.primitives.openssh import OperatorKey
 from keystead.transport.unix import UnixNetwork
 from tests.simulators.simulated_host import SeededRandomness
@@ -200,13 +202,21 @@ def test_status_follow_exits_when_the_rotation_stops_progressing(
 
 def test_the_first_step_is_shown_if_there_was_no_rotation(capsys: pytest.CaptureFixture[str]) -> None:
     """The output only names the first command."""
-    print_rotation(build_rotation_report(STATUS_WITHOUT_ROTATION))
+    print_result(Result(lines=list(describe_rotation(build_rotation_report(STATUS_WITHOUT_ROTATION)))))
     assert capsys.readouterr().out == "no domain key has been rotated yet; next: keystead rotation begin\n"
 
 
 @pytest.mark.parametrize("paused", [False, True])
 def test_the_wait_before_retirement_is_explained(capsys, paused):
-    print_rotation(build_rotation_report(msgspec.structs.replace(STATUS, stage="resealed", paused=paused)))
+    print_result(
+        Result(
+            lines=list(
+                describe_rotation(
+                    build_rotation_report(msgspec.structs.replace(STATUS, stage="resealed", paused=paused))
+                )
+            )
+        )
+    )
     printed = " ".join(capsys.readouterr().out.split())
     assert ("retires the old domain keys next" in printed) != paused
     assert ("unless the rules require a quorum" in printed) != paused

@@ -31,6 +31,7 @@ from keystead.errors import NoDomain, OperatorError, PeerUnavailable, ReceiptRef
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import print_result
 from keystead.persistence.domain.domain_directory import format_token_file_name, publish_genesis_document
 from tests.simulators.bounded_domain import SWITCH, BoundedDomain
 from tests.simulators.modules import ACCOUNT, FrontEnd
@@ -142,11 +143,11 @@ def test_a_receipt_is_verified_with_the_domains_documents_alone(
     )
     receipt = tmp_path / "one.receipt"
     receipt.write_bytes(shredded_key.collect_signed_receipt())
-    assert verify_receipt(where, receipt, as_json=True) == 0
+    assert print_result(verify_receipt(where, receipt), as_json=True) == 0
     told = json.loads(capsys.readouterr().out)
     assert (told["status"], told["outstanding"]) == ("SHRED_COMPLETE", [])
     assert told["key"].endswith(f":key/{shredded_key.key}")
-    assert verify_receipt(where, receipt, as_json=False) == 0
+    assert print_result(verify_receipt(where, receipt), as_json=False) == 0
     summary = capsys.readouterr().out.partition("\n\n")[0]
     names = [member.name for member in shredded_key.domain.state.members]
     assert all(text in summary for text in (told["key"], told["marked"], "is complete", *names, "copies of disks"))
@@ -159,11 +160,11 @@ def test_a_receipt_is_verified_with_the_domains_documents_alone(
     receipt.write_bytes(
         encode_receipt(named, [sign_receipt_body(named, member.id, member.signing) for member in members])
     )
-    assert verify_receipt(where, receipt, as_json=False) == 0
+    assert print_result(verify_receipt(where, receipt), as_json=False) == 0
     assert "the primary key in us-west-2 never confirmed" in capsys.readouterr().out
     receipt.write_bytes(shredded_key.collect_signed_receipt()[:-1])
     with pytest.raises(OperatorError, match="not a valid receipt"):
-        verify_receipt(where, receipt, as_json=False)
+        print_result(verify_receipt(where, receipt), as_json=False)
 
 
 def test_a_receipt_with_exchanged_signatures_is_refused(shredded_key, tmp_path, capsys):
@@ -206,7 +207,9 @@ def test_receipts_of_earlier_members_need_no_second_verification_of_the_history(
         monkeypatch.setattr(verification_cache, "_histories", {})
         monkeypatch.setattr(verification_cache, "_own_tokens", {})
         for name in ("unbounded", "bounded"):
-            assert verify_receipt(DomainDocumentLocation(data=tmp_path), tmp_path / name, as_json=True) == 0
+            assert (
+                print_result(verify_receipt(DomainDocumentLocation(data=tmp_path), tmp_path / name), as_json=True) == 0
+            )
     tokens = [call.args[2] for call in verify.call_args_list]
     assert len(tokens) == len(set(tokens)) > 0
 
@@ -228,7 +231,7 @@ def test_a_customer_is_told_that_a_pending_erasure_is_not_complete(tmp_path, cap
         HostDisk(tmp_path).write(name, content)
     (tmp_path / "receipt").write_bytes(domain.make_receipt())
     source = DomainDocumentLocation(data=tmp_path, directory=tmp_path, domain=domain.state.domain.hex())
-    assert verify_receipt(source, tmp_path / "receipt", as_json=False) == ExitStatus.WAITING
+    assert print_result(verify_receipt(source, tmp_path / "receipt"), as_json=False) == ExitStatus.WAITING
     assert "is NOT complete" in capsys.readouterr().out.splitlines()[1]
 
 
@@ -254,7 +257,7 @@ def verify_in_directory(domain, receipt, directory, *, as_json):
         HostDisk(directory).write(name, content)
     (directory / "receipt").write_bytes(receipt)
     source = DomainDocumentLocation(data=directory, directory=directory, domain=domain.state.domain.hex())
-    return verify_receipt(source, directory / "receipt", as_json=as_json)
+    return print_result(verify_receipt(source, directory / "receipt"), as_json=as_json)
 
 
 def test_a_receipt_that_a_restored_domain_lacks_warns_that_the_key_may_work(tmp_path):

@@ -64,7 +64,7 @@ def test_the_request_for_a_module_is_written_to_the_working_directory(
     monkeypatch.setattr(peers.LocalServicesClient, "fetch_module_public_keys", lambda *_: member)
     (tmp_path / "my requests").mkdir()
     monkeypatch.chdir(tmp_path / "my requests")
-    add_module(data, None, shown, RequestOptions.from_arguments(None, "1d", None, as_json=False))
+    add_module(data, None, shown, RequestOptions.from_arguments(None, "1d", None))
     (written,) = (tmp_path / "my requests").iterdir()
     assert shlex.split(capsys.readouterr().err.splitlines()[-1])[-3:] == [str(written), "--key", "FILE"]
 
@@ -123,7 +123,7 @@ def test_the_files_of_a_device_must_exist(tmp_path: Path) -> None:
 
 def test_a_module_has_only_one_root_secret_storage(data: Path, tmp_path: Path) -> None:
     """In a device, or where the other option says."""
-    options = RequestOptions.from_arguments(None, "1d", None, as_json=False)
+    options = RequestOptions.from_arguments(None, "1d", None)
     with pytest.raises(UsageError, match="root secret in only one place"):
         add_module(data, "memory", None, options, tmp_path)
 

@@ -40,6 +40,7 @@ from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.service_names import read_module_list
 from keystead.host.system import HostClock, HostDisk
 from keystead.identifiers import ModuleId
+from keystead.output.printing import print_result
 from keystead.persistence.domain.domain_directory import DomainDirectory, DomainTokenFiles
 from keystead.persistence.engines import sqlite
 from tests.simulators.modules import ModuleDomain
@@ -236,7 +237,7 @@ def test_new_modules_are_created_once_and_must_be_in_the_data_directory(
         )
 
 
-OPTIONS = RequestOptions(output=Path("request"), lifetime_ms=60, sign_with=(), as_json=False)
+OPTIONS = RequestOptions(output=Path("request"), lifetime_ms=60, sign_with=())
 
 
 @pytest.fixture
@@ -292,12 +293,12 @@ def test_a_rejected_recovery_leaves_the_list_of_modules_alone(
     recovery_setup.domain.clock.time -= 30 * 86_400_000
     approved.write_bytes(recovery_setup.domain.make_approved_request(change))
     with pytest.raises(ForbiddenError, match="expired"):
-        commands.finish_recovery(region, approved, medium, as_json=False)
+        print_result(commands.finish_recovery(region, approved, medium))
     assert read_module_list(region) == ("module-1", "module-2")
 
     recovery_setup.domain.clock.time = HostClock().now()
     approved.write_bytes(recovery_setup.domain.make_approved_request(change))
-    commands.finish_recovery(region, approved, medium, as_json=False)
+    print_result(commands.finish_recovery(region, approved, medium))
     assert read_module_list(region) == ("module-3", "module-4")
     assert "mark the recovery member as offline again" in capsys.readouterr().err
 
@@ -306,7 +307,7 @@ def test_attesting_before_a_key_was_replaced_succeeds_with_a_note(
     region: Path, medium: RecoveryMemberFiles, capsys
 ) -> None:
     output, source = region / "destruction", DomainDocumentLocation(data=region)
-    assert commands.write_destruction_confirmation(medium, source, output, as_json=False) == 0
+    assert print_result(commands.write_destruction_confirmation(medium, source, output)) == 0
     printed = capsys.readouterr().err
     assert "nothing to attest" in printed
     assert printed.endswith(f"written: {output}\n")
@@ -326,18 +327,18 @@ def test_a_medium_moves_on_only_after_a_backup(region: Path, medium: RecoveryMem
     version = read_domain(source).state.version
     record_backup(version - 1)
     with pytest.raises(ForbiddenError, match="the last backup is older"):
-        write(medium, source, region / "response", as_json=False)
+        write(medium, source, region / "response")
     copy = DomainDocumentLocation(data=region, directory=region / "domain", domain=read_domain(source).domain.hex())
     with pytest.raises(ForbiddenError, match="Was the last backup taken after"):
-        write(medium, copy, region / "response", as_json=False)
+        write(medium, copy, region / "response")
     assert (medium.directory / "module.sealed").read_bytes() == before
     record_backup(version)
-    assert write(medium, source, region / "response", as_json=False) == 0
+    assert print_result(write(medium, source, region / "response")) == 0
 
 
 def test_a_new_member_is_to_leave_the_host(region: Path, medium: RecoveryMemberFiles, capsys) -> None:
     new = RecoveryMemberFiles(region / "new", medium.passphrase_file)
-    commands.create_offline_recovery_member(new, DomainDocumentLocation(data=region), region / "id", as_json=False)
+    print_result(commands.create_offline_recovery_member(new, DomainDocumentLocation(data=region), region / "id"))
     assert f"move {new.directory} and its passphrase off the hosts" in capsys.readouterr().err
 
 
@@ -345,7 +346,7 @@ def test_an_existing_member_is_not_passed_off_as_new(
     region: Path, medium: RecoveryMemberFiles, capsys: pytest.CaptureFixture[str]
 ) -> None:
     source = DomainDocumentLocation(data=region)
-    commands.create_offline_recovery_member(medium, source, region / "identity", as_json=False)
+    print_result(commands.create_offline_recovery_member(medium, source, region / "identity"))
     assert "no new one was created" in capsys.readouterr().err
 
 
@@ -366,7 +367,9 @@ def test_another_domain_refuses_the_identity_of_a_recovery_member(recovery_setup
     monkeypatch.setattr(commands, "unlock_medium", lambda _: make_passphrase())
     file = tmp_path / "identity"
     medium = RecoveryMemberFiles(recovery_setup.medium, None)
-    commands.create_offline_recovery_member(medium, DomainDocumentLocation(data=tmp_path), file, as_json=True)
+    print_result(
+        commands.create_offline_recovery_member(medium, DomainDocumentLocation(data=tmp_path), file), as_json=True
+    )
     LocalServicesClient(tmp_path, recovery_setup.view.state.domain).fetch_module_public_keys(f"file:{file}", "recovery")
     with pytest.raises(ForbiddenError, match="was made for the domain"):
         LocalServicesClient(tmp_path, b"another domain").fetch_module_public_keys(f"file:{file}", "recovery")

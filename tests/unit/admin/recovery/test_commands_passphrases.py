@@ -6,6 +6,7 @@ from keystead.admin.domain.documents import DomainDocumentLocation
 from keystead.admin.recovery import commands
 from keystead.admin.recovery.member import create_recovery_member, load_recovery_member
 from keystead.errors import ForbiddenError
+from keystead.output.printing import print_result
 from tests.unit.admin.recovery.domain_with_member import make_passphrase
 
 pytestmark = pytest.mark.slow
@@ -59,4 +60,4 @@ def test_make_can_be_repeated_on_a_medium_whose_passphrase_ends_with_a_space(rec
     source = DomainDocumentLocation(
         data=tmp_path, directory=tmp_path / "domain", domain=recovery_setup.view.domain.hex()
     )
-    assert commands.create_offline_recovery_member(files, source, tmp_path / "identity", as_json=False) == 0
+    assert print_result(commands.create_offline_recovery_member(files, source, tmp_path / "identity")) == 0

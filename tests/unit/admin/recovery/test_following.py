@@ -29,6 +29,7 @@ from keystead.errors import ForbiddenError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.service_names import read_module_list
 from keystead.host.system import HostClock, HostDisk
+from keystead.output.printing import print_result
 from keystead.persistence.domain.domain_directory import DomainTokenFiles, delete_pruned_files
 from keystead.persistence.engines import sqlite
 from keystead.primitives.openssh import OperatorKey
@@ -84,7 +85,7 @@ class Team:
         (data / "approved").write_bytes(self.approve(data, change, signer))
 
     def finish(self, data, *, yes=False):
-        commands.finish_recovery(data, data / "approved", replace(self.medium, yes=yes), as_json=False)
+        print_result(commands.finish_recovery(data, data / "approved", replace(self.medium, yes=yes)))
 
     def recover(self, data, *, yes=False, max_requests=3):
         for _ in range(max_requests):
@@ -123,7 +124,7 @@ class Team:
     def run(self, command, data, *, yes=False):
         output = self.original / "response"
         output.unlink(missing_ok=True)
-        command(replace(self.medium, yes=yes), DomainDocumentLocation(data=data), output, as_json=False)
+        print_result(command(replace(self.medium, yes=yes), DomainDocumentLocation(data=data), output))
         return decode_reply(output.read_bytes()).response
 
     def offer(self, data, *, yes=False):
@@ -316,7 +317,7 @@ def test_the_member_is_not_renewed_in_a_copy(team):
     team.require_refusal("this data was restored.*keystead take-over", team.offer, copy, yes=True)
     team.require_refusal("this data was restored.*keystead take-over", team.attest, copy, yes=True)
     source = DomainDocumentLocation(data=team.original, directory=copy / "domain", domain=read(copy).domain.hex())
-    team.require_refusal("was restored", commands.write_offer, team.medium, source, copy / "offer", as_json=False)
+    team.require_refusal("was restored", commands.write_offer, team.medium, source, copy / "offer")
 
 
 def test_a_user_who_may_not_see_the_mark_of_a_copy_is_asked(team, monkeypatch):

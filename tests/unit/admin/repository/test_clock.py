@@ -29,5 +29,5 @@ def test_no_region_is_confirmed_while_one_has_no_list(tmp_path, monkeypatch, res
         create_region(region, skipped_days=2)
     run_on_database(tmp_path / restored, lambda database: held_keys.record_restore(database, HostClock().now()))
     with pytest.raises(UnreachableError, match="nothing lists what that would destroy"):
-        clock.confirm_clock(tmp_path, yes=True, as_json=False)
+        clock.confirm_clock(tmp_path, yes=True)
     assert all(run_on_database(region, held_keys.read_clock_record).history.gaps for region in regions)

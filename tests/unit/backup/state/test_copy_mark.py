@@ -67,7 +67,7 @@ def test_a_copy_with_hsms_does_not_install_a_drop_that_the_original_has_prepared
     request = ChangeRequest(bytes(32), bytes(32), DropDomainKey(bytes(16), (), ()), 0, bytes(16))
     approved = ApprovedRequest(CODEC.encode(request), ())
     with pytest.raises(ForbiddenError, match="would destroy the original's root secrets"):
-        install_approved_request(tmp_path, approved, make_person("ada").key, None, as_json=False)
+        install_approved_request(tmp_path, approved, make_person("ada").key)
 
 
 def test_a_copy_with_key_stores_invites_no_host(tmp_path: Path) -> None:

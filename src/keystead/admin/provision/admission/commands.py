@@ -142,8 +142,7 @@ def remove_hosts(
     documents = domain.documents
     if domain.via_keys.name in names:
         raise UsageError(f"{domain.via_keys.name} cannot remove itself", "name a host that stays with --via")
-    former = {name for state, _ in documents.iter_verified_tokens() for name in _list_host_names(state)}
-    removed = former.difference(_list_host_names(documents.state))
+    removed = host_removal.list_removed_hosts(documents)
     leaving = [name for name in names if name not in removed]
     history = host_removal.read_host_history(documents)
     if not leaving:

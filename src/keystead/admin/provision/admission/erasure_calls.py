@@ -34,6 +34,8 @@ class RemoteCall(msgspec.Struct):
     approved: change_request.ApprovedRequest | None = None
     confirmed: Sequence[DomainKeyId] = ()
     """The domain keys that the operator has agreed to drop, beginning with that of ``approved``."""
+    agreed: drop.Scope | None = None
+    """What the operator has confirmed at the start; None until the host has had the chance to announce it."""
 
 
 class RemoteResult(msgspec.Struct):
@@ -47,6 +49,8 @@ class RemoteResult(msgspec.Struct):
     wanted_drop: drop.PlannedDrop | None = None
     newest_token: tuple[bytes, dict[ModuleId, bytes]] | None = None
     """With its promises. Within a series of drops, it saves fetching all documents again."""
+    announced: drop.Scope | None = None
+    """What the operator must confirm before the host does anything."""
     has_more: bool = False
     """Whether the host stopped because no more receipts fit."""
 
@@ -66,10 +70,14 @@ def continue_for_remote_operator(data: Path, call: RemoteCall) -> RemoteResult:
     region = require_installation(data).region
     operator = signing.load_submitter_key(data, None)
     # The operator sees this process's standard error.
-    run = drop.Run(data.resolve(), region, operator, approve, call.options, TerminalDialog())
+    run = drop.Run(
+        data.resolve(), region, operator, approve, call.options, TerminalDialog(), agreed=call.agreed or drop.Scope()
+    )
     result = RemoteResult(run.outcome)
     batch = ReceiptBatch(call.known, call.filed, call.supplied_receipts)
     with chdir(run.data), report_if_interrupted(run.outcome, run.dialog):
+        if call.agreed is None and (scope := drop.announce_drops(run)):
+            return RemoteResult(run.outcome, announced=scope)
         if call.approved is not None:
             if obstacle := drop.drop_keys(run, call.confirmed):
                 run.outcome.waiting_for.append(obstacle)

@@ -82,10 +82,16 @@ def _follow_erasures(
     filed = {key for key in stems if not key.startswith("mrk-")}  # such a receipt may be from another region
     call = RemoteCall(options, _find_keys_with_complete_receipts(output, domain), filed)
     unsupplied = set(call.known)
+    first_keys = {DomainKeyId(entry.id) for entry in domain.state.domain_keys}
     total = Outcome()
     with report_if_interrupted(total, dialog):
         while True:
             result = advance(call)
+            if call.agreed is None:
+                call.agreed = result.announced or drop.Scope()
+                if result.announced:
+                    drop.require_agreement(dialog)
+                    continue
             domain = _append_token(domain, result) or fetch_domain()
             call.approved = None
             call.known.update(result.contents)
@@ -99,7 +105,8 @@ def _follow_erasures(
                 continue
             if result.wanted_drop is None:
                 return total
-            call.confirmed = _confirm_drops(approval, domain, result.wanted_drop, call.confirmed, dialog)
+            agreed = call.agreed.domain_keys & first_keys if result.wanted_drop.is_agreed else ()
+            call.confirmed = _confirm_drops(approval, domain, result.wanted_drop, [*call.confirmed, *agreed], dialog)
             try:
                 call.approved = approval.approve(domain, result.wanted_drop.change)
             except SignaturesMissingError as missing:

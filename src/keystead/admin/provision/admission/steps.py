@@ -41,7 +41,7 @@ from keystead.host.small_files import read_small_stream
 from keystead.host.startup_time import extend_startup_timeout
 from keystead.host.terminal import ExitStatus, print_lines
 from keystead.host.waiting import wait_until_solved
-from keystead.output.printing import TerminalDialog
+from keystead.output.printing import TerminalDialog, print_result
 from keystead.persistence.domain.domain_tokens import SqlTokenRepository
 from keystead.persistence.engines.engine import open_database_context
 from keystead.primitives import presence
@@ -178,8 +178,8 @@ class Install(_Step, frozen=True):
         state = prepend_root_directory(root, production.STATE_DIRECTORY)
         submitter = signing.load_submitter_key(state, None)
         try:
-            installation.install_approved_request(
-                state, self.approved, submitter, None, as_json=False, timeout_seconds=INSTALL_TIMEOUT_SECONDS
+            print_result(
+                installation.install_approved_request(state, self.approved, submitter, None, INSTALL_TIMEOUT_SECONDS)
             )
         except TimeoutError:
             raise UnreachableError(

@@ -48,6 +48,8 @@ from keystead.host.layout import LayoutName, format_compose_command
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
 from keystead.host.terminal import ExitStatus, print_json, print_message
 from keystead.output.preview import Preview, announce_preview
+from keystead.output.printing import print_result
+from keystead.output.result import Result
 from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorPublicKey
 
@@ -135,7 +137,7 @@ def add_service(service: ServiceOptions, approval: requests.RequestOptions | Non
         and public_key is not None
         and host.domain.find_operator(derive_operator_id(public_key)) is None
     ):
-        return _request_service_key_approval(host, service_name, public_key, approval)
+        return print_result(_request_service_key_approval(host, service_name, public_key, approval), as_json=as_json)
     if as_json:
         print_json(ServiceReport(service_name, sorted(desired)))
     return ExitStatus.DONE
@@ -299,7 +301,7 @@ def _copy_if_missing(host: _ExistingHost, source: Path, service_name: str, name:
 
 def _request_service_key_approval(
     host: _ExistingHost, service_name: str, public_key: OperatorPublicKey, approval: requests.RequestOptions
-) -> int:
+) -> Result:
     """Request the domain change that adds the service's public key as an operator.
 
     The operator's name starts with the host's name, so that ``remove-host`` finds it.

@@ -24,6 +24,7 @@ from keystead.host.service_user import act_as_owner
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command, format_time, parse_duration
+from keystead.output.result import Result
 from keystead.persistence.emergency_switch import EMERGENCY_FILE, read_expiry
 from keystead.primitives import presence
 from keystead.transport.unix import is_listening
@@ -37,7 +38,7 @@ _RISK: Final = (
 )
 
 
-def turn_on(duration: str, *, yes: bool, as_json: bool) -> int:
+def turn_on(duration: str, *, yes: bool) -> Result:
     """Turn emergency mode on or extend it, and wait until this host serves requests; raises OperatorError."""
     duration_ms = parse_duration(duration)
     if not 0 < duration_ms <= emergency_mode.MAX_DURATION_MS:
@@ -61,17 +62,14 @@ def turn_on(duration: str, *, yes: bool, as_json: bool) -> int:
         terminal.print_message("starting this host's database server as a standby")
         systemd_units.run_command("systemctl", "restart", DATABASE_SERVER_UNIT)
     _wait_until_front_end_serves()
-    if as_json:
-        terminal.print_json({"emergency_mode_until": format_time(expires)})
-    else:
-        terminal.print_lines(
-            f"emergency mode is on until {format_time(expires)}, or until the database has a primary",
-            "this host only decrypts, verifies and describes keys; to end that sooner: keystead host emergency off",
-        )
-    return terminal.ExitStatus.DONE
+    lines = [
+        f"emergency mode is on until {format_time(expires)}, or until the database has a primary",
+        "this host only decrypts, verifies and describes keys; to end that sooner: keystead host emergency off",
+    ]
+    return Result(report={"emergency_mode_until": format_time(expires)}, changed=True, lines=lines)
 
 
-def turn_off(*, as_json: bool) -> int:
+def turn_off() -> Result:
     """Turn emergency mode off; raises OperatorError."""
     _require_root_on_database_host()
     was_on = read_expiry(PUBLIC_DIRECTORY) is not None
@@ -79,11 +77,8 @@ def turn_off(*, as_json: bool) -> int:
         # This comes first, so that a full audit trail cannot keep the mode on.
         HostDisk(PUBLIC_DIRECTORY, public=True).remove(EMERGENCY_FILE)
         _record_in_audit_trail("off", {})
-    if as_json:
-        terminal.print_json({"was_on": was_on})
-    else:
-        terminal.print_lines("emergency mode is off" if was_on else "emergency mode was not on")
-    return terminal.ExitStatus.DONE
+    verdict = "emergency mode is off" if was_on else "emergency mode was not on"
+    return Result(report={"was_on": was_on}, changed=was_on, lines=[verdict])
 
 
 def _require_root_on_database_host() -> None:

@@ -23,7 +23,8 @@ from keystead.core.domain.quorum import RequestKind, require_quorum
 from keystead.core.domain.state import DomainState, Permission
 from keystead.core.domain.succession import verify_next_domain_token
 from keystead.core.domain_key_rotation import healing
-from keystead.core.protocols.coordination import RotationAction, SignedRotationCommand
+from keystead.core.domain_key_rotation.rotation import RotationCause
+from keystead.core.protocols.coordination import RotationAction, RotationStatus, SignedRotationCommand
 from keystead.errors import ForbiddenError, OperatorError, QuorumNotMet, Refusal, StateMismatch
 from keystead.host.advice import format_command, format_remote_command
 from keystead.host.questions import require_yes
@@ -31,6 +32,8 @@ from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.terminal import ExitStatus, print_message
 from keystead.identifiers import OperatorId
+from keystead.output.formatting import format_time
+from keystead.output.result import Remark, Result
 from keystead.persistence.domain.domain_directory import DomainDirectory
 from keystead.primitives.randomness import SystemRandomness
 
@@ -53,8 +56,13 @@ class _Plan(NamedTuple):
     obstacle: tuple[str, str] | None
     """Why an earlier copy will open the new domain key, and what would change that."""
 
+    @property
+    def is_prevented(self) -> bool:
+        """Whether the operators have set up healing, and do not get it."""
+        return self.obstacle is not None and self.progress.is_set_up
 
-def begin_rotation(place: Path | RemoteHost, approval: Approval, *, yes: bool, as_json: bool) -> int:
+
+def begin_rotation(place: Path | RemoteHost, approval: Approval, *, yes: bool) -> Result:
     """Renew the modules if that is safe, and begin a rotation. Paths must be absolute.
 
     If healing is set up but prevented, this asks first, and returns WAITING.
@@ -62,26 +70,50 @@ def begin_rotation(place: Path | RemoteHost, approval: Approval, *, yes: bool, a
     exchange = partial(rotation.exchange_with_coordinator, place) if isinstance(place, Path) else place.rotate
     before = exchange(None)
     orders = [rotation.sign_order(before, RotationAction.BEGIN, 0, sign) for sign in approval.list_signers()]
-    if choose_step(before) is not Step.BEGIN and before.stage != "retired":
-        status = format_command("rotation", "status")
-        raise ForbiddenError(
-            f"rotation {before.number} has not ended: wait for it, or abort it", f"run {status} to see its state"
-        )
     with _open_host(place, approval) as host:
         domain = host.fetch_domain()
-        plan = _plan_healing(host, domain, orders)
-        is_prevented = plan.obstacle is not None and plan.progress.is_set_up
-        if plan.obstacle and is_prevented:
-            problem, cure = plan.obstacle
-            question = f"An earlier copy of a module's disk will open the new domain key, as {problem}. Rotate anyway?"
-            require_yes(question, yes=yes, outcome="no rotation was begun", otherwise=f"to heal: {cure}")
+        if choose_step(before) is not Step.BEGIN and before.stage != "retired":
+            return _report_running_rotation(host, domain, before)
+        foreseen = plan = _plan_healing(host, domain, orders, may_prepare=False)
+        _confirm_obstacle(plan, yes=yes)
+        if not plan.progress.obstacle:
+            plan = _plan_healing(host, domain, orders)
+            _confirm_obstacle(plan, yes=yes or plan.obstacle == foreseen.obstacle)
         outcome = _judge_earlier_renewals(domain) if plan.progress.obstacle else _heal(host, approval, plan)
-    begun = exchange(orders[0])
+    report = replace(rotation.build_rotation_report(exchange(orders[0])), healing=outcome)
+    remarks = []
     if plan.obstacle:
         problem, cure = plan.obstacle
-        print_message(f"an earlier copy of a module's disk opens the new domain key, as {problem}; to heal: {cure}")
-    rotation.print_report(replace(rotation.build_rotation_report(begun), healing=outcome), as_json=as_json)
-    return ExitStatus.WAITING if is_prevented else ExitStatus.DONE
+        warning = f"an earlier copy of a module's disk opens the new domain key, as {problem}"
+        remarks.append(Remark(f"{warning}; to prevent that: {cure}"))
+    return Result(
+        report=report,
+        changed=True,
+        lines=[f"began rotation {report.number}", *rotation.describe_rotation(report)],
+        remarks=remarks,
+        status=ExitStatus.WAITING if plan.is_prevented else ExitStatus.DONE,
+    )
+
+
+def _confirm_obstacle(plan: _Plan, *, yes: bool) -> None:
+    if plan.obstacle and plan.is_prevented:
+        problem, cure = plan.obstacle
+        question = f"An earlier copy of a module's disk will open the new domain key, as {problem}. Rotate anyway?"
+        require_yes(question, yes=yes, outcome="no rotation was begun", otherwise=f"to prevent that: {cure}")
+
+
+def _report_running_rotation(host: _Host, domain: DomainDirectory, status: RotationStatus) -> Result:
+    """Take a rotation for that of an earlier run; raises ForbiddenError if it does less than this run would."""
+    outcome = rotation.read_healing(domain, status.old, status.begun)
+    is_ordered = status.cause == RotationCause.ORDER.name.lower() and not (status.paused or status.trouble)
+    if not is_ordered or (not outcome.healed and host.advance(renewals.Call(b"", has_quorum=False)).is_set_up):
+        raise ForbiddenError(
+            f"rotation {status.number} has not ended: wait for it, or abort it",
+            f"run {format_command('rotation', 'status')} to see its state",
+        )
+    report = replace(rotation.build_rotation_report(status), healing=outcome)
+    verdict = f"rotation {status.number} is already running since {format_time(status.begun)}, so no other was begun"
+    return Result(report=report, changed=False, lines=[verdict, *rotation.describe_rotation(report)])
 
 
 @contextmanager
@@ -106,12 +138,14 @@ def _advance_here(data: Path, call: renewals.Call) -> renewals.Progress:
         return call_at(pod or data, renewals.advance, call)
 
 
-def _plan_healing(host: _Host, domain: DomainDirectory, orders: Sequence[SignedRotationCommand]) -> _Plan:
+def _plan_healing(
+    host: _Host, domain: DomainDirectory, orders: Sequence[SignedRotationCommand], *, may_prepare: bool = True
+) -> _Plan:
     """Ask the host which modules it can renew. This changes nothing in the domain."""
     state = domain.state
     has_quorum = _is_quorum(state, {OperatorId(order.operator) for order in orders})
     challenge = SystemRandomness().generate_bytes(_RANDOM_BYTES)
-    progress = host.advance(renewals.Call(challenge, has_quorum=has_quorum))
+    progress = host.advance(renewals.Call(challenge, has_quorum=has_quorum, may_prepare=may_prepare))
     if not has_quorum and not progress.obstacle:
         cure = f"repeat --key or --agent for a whole quorum, or {renewals.BY_HAND}"
         progress = replace(progress, obstacle=("no quorum has signed", cure))

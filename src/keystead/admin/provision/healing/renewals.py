@@ -49,6 +49,8 @@ class Call(msgspec.Struct, frozen=True):
     remaining: Sequence[ModuleId] = ()
     has_quorum: bool = True
     """Without one, the host only says whether healing is set up."""
+    may_prepare: bool = True
+    """If false, the host only names the members, and takes no backup."""
 
 
 class Progress(msgspec.Struct, frozen=True):
@@ -80,7 +82,9 @@ def advance(data: Path, call: Call) -> Progress:
             _require_working_backups()
             _require_renewable_domain(data)
             members = _choose_members(data)
-            return Progress(members, _prepare(data, members, call.challenge, is_first=True))
+            return Progress(
+                members, _prepare(data, members, call.challenge, is_first=True) if call.may_prepare else None
+            )
         except OperatorError as error:
             return Progress(obstacle=(error.problem, error.next_step))
         except PermissionError as error:

@@ -82,7 +82,12 @@ def replace_keys(data: Path, incident: Incident, approval: Approval, dialog: Dia
             if not plan.describe():
                 disk.remove(_PLAN_FILE)
                 verdict = "nothing was changed, because no module or key that this command can replace is exposed"
-                return Result(report=ReplacementReport(is_finished=True, plan=[]), lines=[verdict], remarks=[next_step])
+                return Result(
+                    report=ReplacementReport(is_finished=True, plan=[]),
+                    changed=False,
+                    lines=[verdict],
+                    remarks=[next_step],
+                )
             host.confirm(plan)
             disk.write(_PLAN_FILE, msgspec.msgpack.encode(plan))
         else:
@@ -91,12 +96,13 @@ def replace_keys(data: Path, incident: Incident, approval: Approval, dialog: Dia
         if obstacle := host.carry_out(plan):
             report = ReplacementReport(is_finished=False, plan=plan.describe())
             verdict = "the replacement is not finished, so exposed keys may still work"
-            return Result(report=report, lines=[verdict], remarks=[obstacle], status=ExitStatus.WAITING)
+            return Result(report=report, changed=True, lines=[verdict], remarks=[obstacle], status=ExitStatus.WAITING)
         archives = [_save_audit_trails(region, directory) for region, directory in directories.items()]
         disk.remove(_PLAN_FILE)
     lines = ["the old keys have left the domain, and a backup has the new ones", *plan.describe()]
     lines += [f"audit trails saved in {archive}; keep that file off this host" for archive in archives]
-    return Result(report=ReplacementReport(True, plan.describe(), archives), lines=lines, remarks=[next_step])  # noqa: FBT003
+    report = ReplacementReport(is_finished=True, plan=plan.describe(), audit_trails=archives)
+    return Result(report=report, changed=True, lines=lines, remarks=[next_step])
 
 
 @contextmanager

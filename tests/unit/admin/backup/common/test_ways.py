@@ -83,9 +83,9 @@ def test_a_way_through_an_earlier_medium_says_how_old_that_must_be():
     )
 
 
-def test_a_drop_asks_for_a_new_backup_of_each_hsm():
+def test_a_drop_asks_for_a_new_backup_of_each_hsm(tmp_path):
     state = change_first_member(ModuleDomain().install_domain_key().state, slot=RootSlotKind.PKCS11)
-    assert f"back up the HSMs of {state.members[0].name} again" in "\n".join(describe_replaced_secrets(state))
+    assert f"back up the HSMs of {state.members[0].name} again" in str(describe_replaced_secrets(state, tmp_path))
 
 
 @pytest.mark.parametrize("slot", list(RootSlotKind))

@@ -62,7 +62,7 @@ def test_a_request_without_a_quorum_is_not_submitted(data, tmp_path, monkeypatch
     (tmp_path / "ada").write_bytes(ADA.key.dump())
     (tmp_path / "approved").write_bytes(APPROVED_REQUEST_CODEC.encode(approve_request(make_request())))
     with pytest.raises(ForbiddenError, match="the request cannot be installed"):
-        install_request_file(data, tmp_path / "approved", (), tmp_path / "ada", None, as_json=False)
+        install_request_file(data, tmp_path / "approved", (), tmp_path / "ada", None)
 
 
 def test_a_signature_of_another_request_is_not_gathered(data, tmp_path):
@@ -73,7 +73,7 @@ def test_a_signature_of_another_request_is_not_gathered(data, tmp_path):
     assert run_cli(["operator", "sign", "--yes", str(tmp_path / "other.request"), "--key", str(tmp_path / "ada")]) == 0
     signatures = list(set(tmp_path.iterdir()) - before)
     with pytest.raises(ForbiddenError, match="the modules will reject this request"):
-        gather_signatures(DomainDocumentLocation(data=data), tmp_path / "one.request", signatures, None, as_json=False)
+        gather_signatures(DomainDocumentLocation(data=data), tmp_path / "one.request", signatures, None)
 
 
 def test_a_request_that_a_service_has_signed_is_not_submitted(tmp_path, monkeypatch, capsys):

@@ -17,6 +17,8 @@ from keystead.errors import PeerUnavailable, UnreachableError
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.service_names import write_module_list
 from keystead.host.terminal import ExitStatus
+from keystead.output.printing import print_result
+from keystead.output.result import Result
 from tests.simulators.parties import make_person
 from tests.unit.admin.recovery.domain_with_member import RecoverySetup
 
@@ -38,7 +40,7 @@ def setup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RecoverySetup:
 
 def install(setup: RecoverySetup, change: change_request.DomainChange) -> int:
     approved = change_request.APPROVED_REQUEST_CODEC.decode(setup.domain.make_approved_request(change))
-    return installation.install_approved_request(Path.cwd(), approved, ADA.key, None, as_json=False)
+    return print_result(installation.install_approved_request(Path.cwd(), approved, ADA.key, None))
 
 
 def test_a_change_whose_answer_was_lost_is_not_reported_as_failed(setup, monkeypatch) -> None:
@@ -50,15 +52,18 @@ def test_a_change_whose_answer_was_lost_is_not_reported_as_failed(setup, monkeyp
         install(setup, change_request.AddDomainKey())
 
 
-@pytest.mark.parametrize("command", ["operator show request", "domain install approved --key key"])
-def test_an_installed_request_is_recognized(setup, command, capsys) -> None:
+@pytest.mark.parametrize(
+    ("command", "status"),
+    [("operator show request", ExitStatus.REFUSED), ("domain install approved --key key", ExitStatus.DONE)],
+)
+def test_an_installed_request_is_recognized(setup, command, status, capsys) -> None:
     approved = setup.domain.make_approved_request(change_request.AddDomainKey())
     Path("approved").write_bytes(approved)
     Path("request").write_bytes(change_request.APPROVED_REQUEST_CODEC.decode(approved).request)
     Path("key").write_bytes(ADA.key.dump())
     setup.install(approved)
-    assert run_cli([*command.split(), "--data", "."]) == ExitStatus.REFUSED
-    assert "already installed, as version 3" in capsys.readouterr().err
+    assert run_cli([*command.split(), "--data", "."]) == status
+    assert "already installed, as version 3" in "".join(capsys.readouterr())
 
 
 def test_an_outdated_request_must_be_written_again(setup, capsys) -> None:
@@ -91,15 +96,15 @@ def test_a_new_recovery_member_names_the_regions_that_it_cannot_recover(tmp_path
     Path("passphrase").write_text("six words that dice have chosen")
     medium = RecoveryMemberFiles(tmp_path / "second", Path("passphrase"))
     source = DomainDocumentLocation(data=tmp_path / "regions" / "eu-west-1")
-    create_offline_recovery_member(medium, source, Path("identity"), as_json=False)
+    print_result(create_offline_recovery_member(medium, source, Path("identity")))
     assert "not included: us-east-1" in capsys.readouterr().err
 
 
 def test_the_removal_of_a_module_that_runs_elsewhere_is_no_failure(setup, tmp_path, monkeypatch, capsys) -> None:
-    monkeypatch.setattr(modules, "request_change", lambda *_: ExitStatus.DONE)
+    monkeypatch.setattr(modules, "request_module_removal", lambda *_: Result())
     write_module_list(tmp_path, ["module-7"])
-    options = RequestOptions.from_arguments(None, "1d", [Path("key")], as_json=False)
-    assert modules.remove_module(tmp_path, setup.member.name, options) == ExitStatus.DONE
+    options = RequestOptions.from_arguments(None, "1d", [Path("key")])
+    assert print_result(modules.remove_module(tmp_path, setup.member.name, options)) == ExitStatus.DONE
     assert "does not stop recovery" in capsys.readouterr().err
 
 

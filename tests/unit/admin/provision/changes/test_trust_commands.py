@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from keystead.admin.domain.trust_advice import warn_of_remaining_tls_keys
+from keystead.admin.domain.trust_advice import describe_remaining_tls_keys
 from keystead.admin.kmip.server import describe_server
 from keystead.admin.provision.changes.host_trust import inherit_certificates
 from keystead.cli.app import run_cli
@@ -51,8 +51,8 @@ def test_hosts_with_their_own_certificates_get_one_trust_file(hosts):
 def test_the_advised_commands_lock_a_removed_host_out(hosts, tmp_path, capsys):
     removed = TlsHost(tmp_path / "c").init().add_services()
     inherit_certificates(removed.root, read_certificates(hosts[0].root))
-    warn_of_remaining_tls_keys(RemoveHost((bytes(16),), ()), hosts[0].state)
-    (step,) = re.findall(r"keystead host trust (\w+) HOST", capsys.readouterr().err)
+    (warning,) = describe_remaining_tls_keys(RemoveHost((bytes(16),), ()), hosts[0].state)
+    (step,) = re.findall(r"keystead host trust (\w+) HOST", " ".join(warning.details))
     assert run_step(step, hosts) == 0
     both = hosts[0].read()
     assert removed.list_accepted(both) == ALL

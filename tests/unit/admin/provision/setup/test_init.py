@@ -227,7 +227,7 @@ def test_the_state_directory_serves_operators_commands(root: Path) -> None:
     with pytest.raises(ForbiddenError, match="run as separate users"):
         reject_production_data_directory(state)
     with pytest.raises(ForbiddenError, match="configures its own database"):  # the roles would go on with the old one
-        move_repository("postgresql://localhost/keys", state, as_json=True)
+        move_repository("postgresql://localhost/keys", state)
 
 
 def test_a_second_run_changes_nothing(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
