@@ -18,12 +18,11 @@ from keystead.core.audit.blocks import (
 )
 from keystead.core.audit.events import build_cloudtrail_event
 from keystead.core.audit.reading import TrailReader
-from keystead.core.audit.writing import AuditTrail
 from keystead.core.protocols.proof import CallerClaims, IdentityPolicyClaims, encode_caller_claims
 from keystead.errors import Refusal
 from keystead.primitives.digest import sha256
 from keystead.primitives.labels import DomainSeparationLabel
-from tests.simulators.audit_trails import make_audit_block
+from tests.simulators.audit_trails import make_audit_block, resume_trail
 from tests.simulators.parties import make_module_identity
 from tests.simulators.simulated_host import MemoryLog
 
@@ -34,7 +33,7 @@ def make_audit_files() -> list[bytes]:
     """Return a completely signed trail of two parts."""
     log = MemoryLog()
     for first in (1, 3):
-        trail = AuditTrail(log, SIGNING_KEY)
+        trail = resume_trail(log, SIGNING_KEY)
         trail.record(make_audit_block(first))
         trail.sign()
         trail.record(make_audit_block(first + 1))

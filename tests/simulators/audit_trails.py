@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from keystead.core.audit.blocks import AuditRecord, RecordBlock, encode_audited_claims
-from keystead.core.audit.writing import AuditTrail
+from keystead.core.audit.writing import TrailSigner, TrailWriter
+from keystead.core.ports import AppendOnlyLog
 from keystead.core.protocols.proof import CallerClaims, IdentityPolicyClaims
 from keystead.host.system import HostLog
 from keystead.identifiers import OperatorId, key_arn, root_arn
@@ -58,9 +59,16 @@ def make_session_claims(role: str, name: str) -> CallerClaims:
 def write_audit_file(directory: Path, *blocks: RecordBlock, by: str = "module-1") -> None:
     """Append one audit file to an audit trail, as a module does between its start and stop. Keeps no extent."""
     log = HostLog(directory)
-    trail = AuditTrail(log, make_module_identity(by).signing)
+    trail = resume_trail(log, make_module_identity(by).signing)
     for block in blocks:
         trail.record(block)
     trail.sign()
     log.close()
     directory.with_name(f".{directory.name}.extent.json").unlink(missing_ok=True)
+
+
+def resume_trail(log: AppendOnlyLog, signer: TrailSigner) -> TrailWriter:
+    """Return a writer that begins in audit format 1, as the modules of the first versions did."""
+    trail = TrailWriter(log, signer)
+    trail.resume()
+    return trail

@@ -37,6 +37,7 @@ _STATUS = RotationStatus(
     obstacles=("no backup is newer than the last key that was sealed anew",),
     trouble="",
     counts=(DomainKeyUsageCounts(_OLD, 70_000, 2), DomainKeyUsageCounts(_NEW, 31, 0)),
+    obstacle_codes=("drop-needs-backup",),
 )
 
 

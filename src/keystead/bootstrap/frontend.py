@@ -12,7 +12,6 @@ import msgspec
 
 from keystead import __version__
 from keystead.bootstrap.runtime import prefork, service_config
-from keystead.bootstrap.runtime.level_follower import FormatLevelFollower
 from keystead.bootstrap.runtime.monitoring import serve_monitoring
 from keystead.bootstrap.runtime.process import ServiceLog, apply_cache_setting, run_event_loop, serve_until_stopped
 from keystead.bootstrap.runtime.served_region import (
@@ -138,7 +137,6 @@ class _FrontEnd:
             network, preferred, identity.operator, identity.key, fallbacks
         )
         self._regions = self._open_regions(identity, network, shared)
-        self._levels = [FormatLevelFollower(region.domain, region.database) for region in self._regions]
         self._balance = (
             None if shared is None else LoadBalancer(shared.loads, number, clock, system.read_cpu_run_and_wait_seconds)
         )
@@ -228,7 +226,6 @@ class _FrontEnd:
                 self._log.log_internal_error,
                 self._meter,
                 _build_post_authorization_stages(self._regions, self._events, self._clocks, self._clock),
-                read_format_level=lambda: min(follower.read_level() for follower in self._levels),
             )
 
         application = build_traced_application(
@@ -268,7 +265,6 @@ class _FrontEnd:
         log = self._log
         yield from (region.pool.run() for region in self._regions)
         yield from (region.watch_standbys(log) for region in self._regions)
-        yield from (follower.run() for follower in self._levels)
         yield self._authentication.run()
         yield self._replicator.run()
         yield self._clocks.run(

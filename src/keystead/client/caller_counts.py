@@ -48,7 +48,10 @@ class CallerCounter:
         self._client = client
         self._operations = operations
         self.counts: Counter[tuple[str, bool]] = Counter()
-        """By caller, such as ``user/NAME``, and whether the requests failed. Version 0.12 names no kind."""
+        """By caller, such as ``user/NAME``, and whether the requests failed. Version 0.12 names no kind.
+
+        Ends with 0.14.
+        """
         self.other_operations: Counter[str] = Counter()
         self.unattributed = 0
         """At most this many requests came from callers who are not counted."""

@@ -158,7 +158,10 @@ def add_named_key(
 def _create_in_one_request(
     client: KmsClient, key: CreateKeyOptions, members: Mapping[str, object]
 ) -> dict[str, Any] | None:
-    """Create a key with its name, and return its metadata; None if a service of 0.12 has rejected the request."""
+    """Create a key with its name, and return its metadata; None if a service of 0.12 has rejected the request.
+
+    Ends with 0.14.
+    """
     policy = key.policy
     if policy is not None and not _may_name_new_keys(client):
         policy = _add_right_to_name(client, policy)

@@ -1,5 +1,7 @@
 """Recognizes a job whose outputs are where version 0.12 put them, so that it neither copies nor moves them unnoticed.
 
+Ends with 0.14.
+
 There, the only directory of a command meant its content, and among several paths, even ``DIR/.`` kept its name.
 """
 

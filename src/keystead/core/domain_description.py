@@ -175,9 +175,10 @@ def describe_rotation(
     rotation: Rotation, state: DomainState, backlog: RotationBacklog, rate: int | None, now: int
 ) -> extension.RotationOfDomain:
     """Describe a rotation; ``rate`` is None unless keys are being rewrapped."""
-    waits_for = list_reasons_to_keep_old_keys(
+    reasons = list_reasons_to_keep_old_keys(
         rotation, state, backlog.keys, backlog.backups, now, backlog.replicas_behind
     )
+    waits_for = tuple(reason.text for reason in reasons)
     return extension.RotationOfDomain(
         number=rotation.number,
         stage=rotation.stage.name,

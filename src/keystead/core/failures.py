@@ -1,8 +1,6 @@
 """The codes by which programs tell failures apart, so that rewording a message never changes what they do.
 
-This is the only file that reads Keystead's own sentences. It does so for files that were stored without a code, and for
-the four messages that version 0.11 sends without one. That version reads the same four sentences from today's services,
-so ``tests/unit/core/test_failures.py`` keeps them in place.
+This is the only file that reads Keystead's own sentences. It does so for files that were stored without a code.
 """
 
 import errno
@@ -53,17 +51,6 @@ _CODE_BY_STORED_PATTERN: Final = {
     r"^the bucket has versioning\b": FailureCode.BUCKET_VERSIONED,
     r"\brepository losses\b": FailureCode.DATABASE_LACKS_CHANGES,
 }
-_CODE_BY_SENT_PHRASE: Final = {
-    "This host lacks recent changes to identities": FailureCode.USERS_OUTDATED,
-    "This host reaches neither the database's primary": FailureCode.CUT_OFF,
-    "The request was not executed, because the audit trail cannot be written.": FailureCode.TRAIL_UNWRITABLE,
-    "there is no backup that was begun after the last rewrap": FailureCode.DROP_NEEDS_BACKUP,
-}
-
-
-def translate_sentence(text: str) -> list[FailureCode]:
-    """Return the codes of a message that another service has sent without any."""
-    return [code for phrase, code in _CODE_BY_SENT_PHRASE.items() if phrase in text]
 
 
 def split_obstacle(obstacle: str) -> tuple[str, str | None]:

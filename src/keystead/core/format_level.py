@@ -114,8 +114,8 @@ class PermittedFormatLevel:
     downgrade becomes impossible, but no key is lost.
     """
 
-    def __init__(self, floor: int = MIN_SUPPORTED_FORMAT_LEVEL) -> None:
-        """The default keeps the audit trail of an authentication service in audit format 1, which it depends on."""
+    def __init__(self, floor: int) -> None:
+        """``floor`` holds until a coordinator reports a level."""
         self._level = floor
         self._is_reported = False
 

@@ -3,13 +3,10 @@ import os
 
 import pytest
 
-from keystead.core.domain_key_rotation.rotation import MISSING_BACKUP_REASON
-from keystead.core.failures import FailureCode, classify_backup_error, parse_failure, translate_sentence
+from keystead.core.failures import FailureCode, classify_backup_error, parse_failure
 from keystead.core.identities.store_reports import MISSING_STORE_PROBLEM
 from keystead.core.protocols.authentication import (
-    CUT_OFF_MESSAGE,
     OUTDATED_STORE_MESSAGE,
-    UNWRITABLE_TRAIL_MESSAGE,
     IdentityResponse,
 )
 from keystead.core.protocols.aws_query.rendering import render_error
@@ -17,27 +14,8 @@ from keystead.core.protocols.monitoring import REPORT_CODEC, build_report
 from keystead.transport.clients.identity_client import list_refusal_codes
 
 
-@pytest.mark.parametrize(
-    ("today", "matched", "code"),
-    [
-        (MISSING_BACKUP_REASON, "there is no backup that was begun after the last rewrap", "drop-needs-backup"),
-        (OUTDATED_STORE_MESSAGE, "This host lacks recent changes to identities", "users-outdated"),
-        (CUT_OFF_MESSAGE, "This host reaches neither the database's primary", "cut-off"),
-        (
-            UNWRITABLE_TRAIL_MESSAGE,
-            "The request was not executed, because the audit trail cannot be written.",
-            "trail-unwritable",
-        ),
-    ],
-)
-def test_the_sentences_that_version_0_11_matches_stay_and_are_translated(today, matched, code):
-    assert today.startswith(matched)
-    assert translate_sentence(today) == [code]
-
-
-@pytest.mark.parametrize(("message", "reason"), [(CUT_OFF_MESSAGE, ""), (OUTDATED_STORE_MESSAGE, "cut-off")])
-def test_the_sentence_of_an_identity_error_counts_only_without_a_code(message, reason):
-    body = render_error("sts", "ServiceUnavailable", message, "id", reason)
+def test_the_code_of_an_identity_error_counts_and_not_its_sentence():
+    body = render_error("sts", "ServiceUnavailable", OUTDATED_STORE_MESSAGE, "id", "cut-off")
     assert list_refusal_codes(IdentityResponse(1, 503, bytes(16), body)) == [FailureCode.CUT_OFF]
 
 

@@ -4,6 +4,7 @@ The modules refuse such a change. Only the verified documents count as evidence,
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from keystead.core.domain import change_request as kinds
@@ -60,7 +61,8 @@ def _judge_parties(state: DomainState, change: kinds.DomainChange) -> tuple[bool
             return have_modules_left and have_services_left, "the hosts are already removed"
         case kinds.RecoverDomain():
             return change.members == state.members, "the domain already has exactly these members"
-    return False, ""
+        case _:
+            return False, ""
 
 
 def _has_member(state: DomainState, wanted: Member) -> bool:
@@ -84,10 +86,10 @@ def _judge_domain_keys(state: DomainState, change: kinds.DomainChange) -> tuple[
             active = {key.id for key in state.domain_keys} - state.retired_key_ids
             return change.key in active, f"the domain key {format_short_id(change.key)} is already active"
         case kinds.RenewSealingKey() | kinds.MarkSealingKeysDestroyed():
-            try:
+            with suppress(Refusal):  # the preview of the change explains it
                 return _judge_sealing_keys(state, change)
-            except Refusal:  # the preview of the change explains it
-                pass
+        case _:
+            pass
     return False, ""
 
 
@@ -116,4 +118,5 @@ def _judge_settings(state: DomainState, change: kinds.DomainChange) -> tuple[boo
             return change.parameters == state.parameters, "the domain already has these settings"
         case kinds.ReplaceDomainAttributes():
             return change.placement == state.placement, "the domain already has these attributes"
-    return False, ""
+        case _:
+            return False, ""

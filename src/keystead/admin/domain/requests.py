@@ -281,7 +281,7 @@ def write_request(
     """
     if reason := goals.describe_reached_goal(domain.state, change):
         if options.fingerprints:
-            _require_fingerprints(list_fingerprints_to_compare(change), options.fingerprints)
+            _require_fingerprints(list(list_fingerprints_to_compare(change)), options.fingerprints)
         result = report_no_change(reason)
         return installation.add_remaining_steps(result, change, source.data) if source.directory is None else result
     request = build_request(domain, change, options.lifetime_ms)

@@ -27,6 +27,7 @@ from keystead.persistence.domain.domain_directory import read_data_format_level
 from keystead.primitives.labels import DomainSeparationLabel
 
 MIN_FORMAT_LEVEL: Final = 13
+"""Modules of 0.12 sign no summary. Ends with 0.14."""
 _OTHER_FORMAT: Final = "--format 2, which discloses the domain's history"
 _MAX_NAMED_COPIES: Final = 20
 

@@ -560,7 +560,7 @@ async def _read_backups(
 ) -> BackupFacts:
     continuous = continuous_status.summarize_continuous_backup(services.get_report(service_names.COORDINATOR_SERVICE))
     asked = HostClock().now()
-    is_compared = await read_back.refresh_comparison(directory, continuous, services.format_levels)
+    is_compared = await read_back.refresh_comparison(directory, continuous)
     listing = read_target_report(directory) if is_compared else None
     automatic, problems, warnings = automatic_status.check_automatic_backups(
         directory, continuous, database.version_dates, database.drills

@@ -271,7 +271,7 @@ class IamStore:
         try:
             lacking = self._wait_for_hosts(outcome.before)
         except (errors.ServiceError, errors.OperatorError) as error:
-            # The service is 0.11, or the caller has ended its own access. The result says what was not checked.
+            # The caller has ended its own access. The result says what was not checked.
             if not isinstance(_convert_error(error), errors.UnreachableError):
                 return outcome
             print_message(f"warning: the change is stored, but whether every host has it is unknown: {error}")

@@ -73,25 +73,13 @@ class OperatorKeySigner(TrailSigner):
         return self._key.sign_ed25519(label, message)
 
 
-class AuditTrail:
-    """Appends to a process's audit trail. Use it only on the event loop, or while holding its lock."""
+class TrailWriter:
+    """Appends to an audit trail in the format of its last file. Use it on the event loop, or while holding its lock."""
 
-    def __init__(
-        self,
-        log: AppendOnlyLog,
-        signer: TrailSigner,
-        permitted: PermittedFormatLevel | None = None,
-        changes: Collection[str] = (),
-        now: int = 0,
-    ) -> None:
-        """Continue the audit trail on disk; raises OperatorError if it belongs to another process.
-
-        ``permitted`` is a module's format level. Without it, the trail stays in audit format 1, as that of an
-        authentication service must. ``changes`` names the operations whose records need a confirmation.
-        """
+    def __init__(self, log: AppendOnlyLog, signer: TrailSigner, changes: Collection[str] = ()) -> None:
+        """Nothing is read yet. ``changes`` names the operations whose records need a confirmation."""
         self._log = log
         self._signer = signer
-        self._permitted = permitted or PermittedFormatLevel()
         self._accounts = accounts.AccountHashChainTracker(1, {})
         self._first_needed_part = 0
         """Number of the first audit file that is read at the next startup."""
@@ -116,10 +104,9 @@ class AuditTrail:
         """Whether the last write failed, in which case the next write must start a new file."""
         self._part, self._uses, self._digest, self._is_signed = 0, 0, blocks.INITIAL_CHAIN_DIGEST, True
         self.breaks: Final = BreakDetector(log, self.author)
-        self._resume(now)
 
-    def _resume(self, now: int) -> None:
-        """Read the end of the audit trail from disk. The next block starts a new file."""
+    def resume(self, now: int = 0) -> None:
+        """Read the end of the trail; raises OperatorError if it is another's. The next block starts a new file."""
         self.breaks.load()
         self.breaks.inspect_ends()
         end = self._read_end()
@@ -199,19 +186,11 @@ class AuditTrail:
         """The total number of records so far, and the digest of the last block."""
         return self._uses, self._digest
 
-    @property
-    def _is_module_trail(self) -> bool:
-        """Whether the trail gets per-account hash chains and confirmations, which only those of modules have."""
-        return self._permitted.allows(MIN_WRITTEN_FORMAT_LEVEL)
-
     def record(self, block: blocks.RecordBlock) -> None:
         """Append a block of audit records, and sync it to disk.
 
         Raises ``NotWrittenDown`` if the disk is full or broken.
         """
-        self.enable_per_account_hash_chains()
-        if not self.has_confirmations and self._is_module_trail:
-            self.record_confirmations()
         if self._size >= MAX_AUDIT_FILE_BYTES:
             self._finish_audit_file()
         self._ensure_open_audit_file()
@@ -221,49 +200,8 @@ class AuditTrail:
         self._uses += len(block.uses)
         self._is_signed = False
 
-    def record_confirmations(self) -> None:
-        """State durably that only the changes in ``unconfirmed`` lack a result; raises ``NotWrittenDown``."""
-        self._ensure_open_audit_file()
-        self._append(self._build_confirmation_block())
-        self.has_confirmations = True
-        self._is_signed = False
-        # The record may be in the previous file, and an archive without its confirmation shows the change as doubtful.
-        self._has_change, self._first_record_time = True, self._first_record_time or self.last_record_time
-
     def _build_confirmation_block(self) -> blocks.ConfirmationBlock:
         return blocks.ConfirmationBlock(tuple(self.unconfirmed.values()))
-
-    def enable_per_account_hash_chains(self) -> None:
-        """Switch a module's audit trail from audit format 1 to one hash chain per account, unless that is done.
-
-        Raises ``NotWrittenDown`` if the audit trail cannot be written.
-        """
-        if self._accounts.version > 1 or not self._is_module_trail:
-            return
-        self._finish_audit_file()
-        if self._part == 1 and not self.breaks.is_broken(1):
-            heads = accounts.compute_initial_hash_chain_heads(self._read_if_present(1))
-            self._accounts = accounts.AccountHashChainTracker(2, heads)
-        else:
-            since = self.last_record_time + 1 if self._uses or self.breaks.extent.breaks else 0
-            self._accounts = accounts.AccountHashChainTracker(2, {}, since)
-        # A restarted module continues in the format of its last file.
-        # Another file in the old format would hide all events so far from lookups, so store the switch right away.
-        if self._part:
-            self._start_audit_file()
-
-    def get_account_chain_head(self, account: str) -> blocks.HashChainHead:
-        """Return the head (newest link) of an account's hash chain in a module's audit trail.
-
-        Raises ``NotWrittenDown`` if a disk write fails.
-        """
-        self.enable_per_account_hash_chains()
-        return self._accounts.get_chain_head(account)
-
-    @property
-    def per_account_chains_start_time(self) -> int:
-        """The time at which the per-account hash chains start; 0 if they cover all records."""
-        return self._accounts.since
 
     def sign(self) -> None:
         """Sign the hash chain up to the last block, unless it is already signed.
@@ -296,8 +234,8 @@ class AuditTrail:
 
     @property
     def format_level(self) -> int:
-        """The format level that archivers are told. It is never below the floor."""
-        return max(self._permitted.level, MIN_WRITTEN_FORMAT_LEVEL)
+        """The format level that event readers are told. It is never below the floor."""
+        return MIN_WRITTEN_FORMAT_LEVEL
 
     @property
     def last_finished_file_number(self) -> int:
@@ -424,17 +362,81 @@ class AuditTrail:
         self._accounts.commit_block(len(written))
 
 
-class MultiProcessAuditTrail(AuditTrail):
-    """An audit trail that several processes write.
+class AuditTrail(TrailWriter):
+    """A module's audit trail, which has a hash chain for each account, and confirms changes."""
+
+    def __init__(
+        self,
+        log: AppendOnlyLog,
+        signer: TrailSigner,
+        permitted: PermittedFormatLevel,
+        changes: Collection[str] = (),
+        now: int = 0,
+    ) -> None:
+        """Continue the audit trail on disk; raises OperatorError if it belongs to another process."""
+        super().__init__(log, signer, changes)
+        self._permitted = permitted
+        self.resume(now)
+
+    @property
+    def format_level(self) -> int:
+        """The module's format level."""
+        return self._permitted.level
+
+    def record(self, block: blocks.RecordBlock) -> None:
+        """Append a block of audit records, and sync it to disk; raises ``NotWrittenDown``."""
+        self.enable_per_account_hash_chains()
+        if not self.has_confirmations:
+            self.record_confirmations()
+        super().record(block)
+
+    def record_confirmations(self) -> None:
+        """State durably that only the changes in ``unconfirmed`` lack a result; raises ``NotWrittenDown``."""
+        self._ensure_open_audit_file()
+        self._append(self._build_confirmation_block())
+        self.has_confirmations = True
+        self._is_signed = False
+        # The record may be in the previous file, and an archive without its confirmation shows the change as doubtful.
+        self._has_change, self._first_record_time = True, self._first_record_time or self.last_record_time
+
+    def enable_per_account_hash_chains(self) -> None:
+        """Switch the audit trail from audit format 1 to one hash chain per account, unless that is done.
+
+        Raises ``NotWrittenDown`` if the audit trail cannot be written.
+        """
+        if self._accounts.version > 1:
+            return
+        self._finish_audit_file()
+        if self._part == 1 and not self.breaks.is_broken(1):
+            heads = accounts.compute_initial_hash_chain_heads(self._read_if_present(1))
+            self._accounts = accounts.AccountHashChainTracker(2, heads)
+        else:
+            since = self.last_record_time + 1 if self._uses or self.breaks.extent.breaks else 0
+            self._accounts = accounts.AccountHashChainTracker(2, {}, since)
+        # A restarted module continues in the format of its last file.
+        # Another file in the old format would hide all events so far from lookups, so store the switch right away.
+        if self._part:
+            self._start_audit_file()
+
+    def get_account_chain_head(self, account: str) -> blocks.HashChainHead:
+        """Return the head (newest link) of an account's hash chain in a module's audit trail.
+
+        Raises ``NotWrittenDown`` if a disk write fails.
+        """
+        self.enable_per_account_hash_chains()
+        return self._accounts.get_chain_head(account)
+
+    @property
+    def per_account_chains_start_time(self) -> int:
+        """The time at which the per-account hash chains start; 0 if they cover all records."""
+        return self._accounts.since
+
+
+class MultiProcessAuditTrail(TrailWriter):
+    """An authentication service's audit trail, which several processes write, and which stays in audit format 1.
 
     A writer must hold their shared lock and call ``sync_with_other_processes`` first.
     """
-
-    def _resume(self, now: int) -> None:
-        """Start from an empty state instead of reading the disk, which is safe only while holding the lock.
-
-        ``sync_with_other_processes`` reads the audit trail later.
-        """
 
     @property
     def last_finished_file_number(self) -> int:

@@ -12,7 +12,7 @@ MAX_LAG_SECONDS: Final = 60
 """A continuous backup whose target lacks changes of this age counts as failing."""
 MAX_BACKUP_AGE_MS: Final = 2 * 86_400_000
 MIN_FORMAT_LEVEL_FOR_BACKUP_HEALTH: Final = 13
-"""Version 0.12 would take the file for a document of the domain, and back it up."""
+"""Version 0.12 would take the file for a document of the domain, and back it up. Ends with 0.14."""
 
 
 class BackupFault(StrEnum):

@@ -7,13 +7,11 @@ from typing import Final
 import msgspec
 
 from keystead.core.domain.state import DomainKeyStatus, DomainState
+from keystead.core.failures import Failure, FailureCode
 from keystead.errors import RotationDenied
 from keystead.identifiers import DomainKeyId
 
 UNSET_TIMESTAMP: Final = 0
-MISSING_BACKUP_REASON: Final = (
-    "there is no backup that was begun after the last rewrap and does not need the old domain keys"
-)
 
 
 @unique
@@ -197,7 +195,7 @@ def list_reasons_to_keep_old_keys(
     backups: Iterable[frozenset[DomainKeyId]],
     now: int,
     replicas_behind: Sequence[str] = (),
-) -> tuple[str, ...]:
+) -> tuple[Failure, ...]:
     """Return the reasons why the old domain keys cannot be destroyed yet. The reasons appear in JSON output.
 
     ``backups`` lists the domain keys that each backup needs, for the backups started after the last rewrap. At least
@@ -206,17 +204,18 @@ def list_reasons_to_keep_old_keys(
     A lagging database replica is also a reason to wait. It may still have records under the old domain keys, and could
     become the primary.
     """
-    due = rotation.retired + state.parameters.retirement_ms
-    conditions = {
-        "all keys must be rewrapped, and the old domain keys retired": rotation.stage is not RotationStage.RETIRED,
-        f"{live} keys still depend on the old domain keys": live > 0,
-        f"the old domain keys must be retired for {_round_up_to_seconds(due - now)} s more": rotation.stage
-        is RotationStage.RETIRED
-        and now < due,
-        MISSING_BACKUP_REASON: not (rotation.waived or any(needed.isdisjoint(rotation.old) for needed in backups)),
-        **{f"replicas of the database may lack rewrapped keys: {lag}": True for lag in replicas_behind},
-    }
-    return tuple([reason for reason, applies in conditions.items() if applies])
+    reasons = []
+    wait_ms = rotation.retired + state.parameters.retirement_ms - now
+    if rotation.stage is not RotationStage.RETIRED:
+        reasons.append(Failure("all keys must be rewrapped, and the old domain keys retired"))
+    if live:
+        reasons.append(Failure(f"{live} keys still depend on the old domain keys"))
+    if rotation.stage is RotationStage.RETIRED and wait_ms > 0:
+        reasons.append(Failure(f"the old domain keys must be retired for {_round_up_to_seconds(wait_ms)} s more"))
+    if not (rotation.waived or any(needed.isdisjoint(rotation.old) for needed in backups)):
+        text = "there is no backup that was begun after the last rewrap and does not need the old domain keys"
+        reasons.append(Failure(text, FailureCode.DROP_NEEDS_BACKUP))
+    return (*reasons, *(Failure(f"replicas of the database may lack rewrapped keys: {lag}") for lag in replicas_behind))
 
 
 def find_dropped_domain_keys(before: DomainState, after: DomainState) -> frozenset[DomainKeyId]:

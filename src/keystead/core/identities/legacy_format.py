@@ -1,4 +1,7 @@
-"""The format of the identity store that versions 0.1 and 0.2 created (``spec/identity-store.md``, section 2)."""
+"""The format of the identity store that versions 0.1 and 0.2 created (``spec/identity-store.md``, section 2).
+
+Its writer is needed for as long as only ``keystead principal replace-keys`` converts such a store.
+"""
 
 from typing import Final
 

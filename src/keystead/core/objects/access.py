@@ -28,8 +28,6 @@ from keystead.core.protocols.sigv4.s3 import PAYLOAD_HASH_HEADER, S3SignatureFie
 
 ALL_BUCKETS_ARN: Final = "arn:aws:s3:::*"
 """The resource of ``s3:ListAllMyBuckets``, as in Amazon S3."""
-SKIPS_DENIED_OBJECTS: Final = b"skips denied objects"
-"""The ``body`` of DeleteObjects. Without it, an authentication service of version 0.11 permits all objects or none."""
 ASKS_FOR_FURTHER_PERMISSIONS: Final = b"asks for further permissions"
 """The ``body`` with which a storage service asks which of ``list_further_permissions`` the caller lacks."""
 ASKS_FOR_READ_PERMISSIONS: Final = b"asks for read permissions"

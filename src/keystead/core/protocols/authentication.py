@@ -312,7 +312,6 @@ UNWRITABLE_TRAIL_MESSAGE: Final = (
     "The request was not executed, because the audit trail cannot be written. "
     "Ask the operator to check the disk space with keystead status."
 )
-"""An identity service of version 0.11 matches this message and the next two, and asks another host instead."""
 OUTDATED_STORE_MESSAGE: Final = "This host lacks recent changes to identities. Try again."
 CUT_OFF_MESSAGE: Final = (
     "This host reaches neither the database's primary nor a host that does, so it may lack revocations. Try again."

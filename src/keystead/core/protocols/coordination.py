@@ -13,7 +13,7 @@ import msgspec
 
 from keystead.core import encoding
 from keystead.core.domain.quorum import RequestKind
-from keystead.core.failures import FailureCode, parse_code, translate_sentence
+from keystead.core.failures import FailureCode, parse_code
 from keystead.core.protocols.module_session.messages import Level
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
 from keystead.identifiers import OperatorId
@@ -78,7 +78,7 @@ class DomainKeyUsageCounts(msgspec.Struct, frozen=True, array_like=True):
     """Operations that were refused because the domain key is retired."""
 
 
-class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
+class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=8):
     """Status of the last rotation."""
 
     domain: encoding.DomainIdField
@@ -107,24 +107,13 @@ class RotationStatus(msgspec.Struct, frozen=True, array_like=True, tag=5):
     trouble: str
     """Why the rotation is stuck; empty if it is not."""
     counts: tuple[DomainKeyUsageCounts, ...]
+    obstacle_codes: tuple[str, ...]
+    """A failure code for each obstacle."""
 
     @property
     def seconds_left(self) -> int | None:
         """Estimated seconds until all keys are rewrapped; None if the current rate is 0."""
         return None if not self.rate else -(-self.left // self.rate)
-
-    def list_obstacle_codes(self) -> list[FailureCode]:
-        """Return the codes of the obstacles that a program can act on."""
-        return [code for obstacle in self.obstacles for code in translate_sentence(obstacle)]
-
-
-MIN_FORMAT_LEVEL_FOR_OBSTACLE_CODES: Final = 12
-
-
-class RotationStatusWithCodes(RotationStatus, frozen=True, array_like=True, tag=8):
-    """Status of the last rotation, with a failure code for each obstacle."""
-
-    obstacle_codes: tuple[str, ...]
 
     def list_obstacle_codes(self) -> list[FailureCode]:
         """Return the codes of the obstacles."""
@@ -336,7 +325,6 @@ Response: TypeAlias = (
     | ErrorResponse
     | DomainStatus
     | RotationStatus
-    | RotationStatusWithCodes
     | FormatLevelStatus
     | RotationSchedule
 )

@@ -15,8 +15,6 @@ from keystead.primitives.labels import DomainSeparationLabel
 TIME_SLOT_DURATION_MS: Final = 900_000
 """Events are counted by quarter of an hour, so that a period can start at a full hour in every time zone."""
 MAX_PERIODS_PER_QUERY: Final = 1_000
-MIN_FORMAT_LEVEL_FOR_EXACT_CALLERS: Final = 12
-"""Event readers of version 0.11 would count no events for a name with its kind, such as ``user/NAME``."""
 MAX_RANKING_ENTRIES: Final = 1_000
 """The number of callers, keys and operations that an event reader returns for each module."""
 
@@ -65,7 +63,10 @@ class AuditTrailCounts(msgspec.Struct, frozen=True, array_like=True, gc=False):
     periods: tuple[tuple[EventCount, EventCount], ...]
     """The numbers of successful and of failed requests in each period, oldest first."""
     callers: Ranking
-    """Users and roles are named ``user/NAME`` and ``role/NAME``. Event readers of version 0.12 send the name alone."""
+    """Users and roles are named ``user/NAME`` and ``role/NAME``. Event readers of version 0.12 send the name alone.
+
+    Ends with 0.14.
+    """
     operations: Ranking
     keys: Ranking
     keys_since: Milliseconds

@@ -103,10 +103,6 @@ class DataFormatUpgrader:
                 self._report("format_level_unknown", reason=str(error))
             await asyncio.sleep(SYNC_INTERVAL_SECONDS)
 
-    async def read_level(self) -> int:
-        """Return the data format level in use; raises RepositoryError."""
-        return await self._repository.read_data_format_level()
-
     async def read_status(self) -> coordination.FormatLevelStatus:
         """Return the data format level in use, and the highest level that each module and service supports.
 

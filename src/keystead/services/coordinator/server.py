@@ -11,7 +11,7 @@ from keystead.core.ports import Buffer, Channel, ChannelHandler
 from keystead.core.protocols import coordination
 from keystead.errors import FormatLevelError, PeerUnavailable, Refusal, RepositoryError, RotationDenied
 from keystead.identifiers import ModuleId
-from keystead.services.coordinator.domain_key_rotation.orders import RotationCommandHandler, add_obstacle_codes
+from keystead.services.coordinator.domain_key_rotation.orders import RotationCommandHandler
 from keystead.services.coordinator.format_levels import DataFormatUpgrader
 from keystead.services.coordinator.installation.coordinator import Coordinator
 from keystead.services.coordinator.installation.installer import DomainTokenInstaller
@@ -85,12 +85,9 @@ class RequestHandler:
     ) -> coordination.RotationStatus:
         if self._rotations is None:
             raise RotationDenied("domain key rotation is not enabled on this coordinator")
-        level = 0 if self._levels is None else await self._levels.read_level()
         if isinstance(request, coordination.SignedRotationCommand):
-            status = await self._rotations.execute_rotation_command(request)
-        else:
-            status = await self._rotations.read_status()
-        return add_obstacle_codes(status) if level >= coordination.MIN_FORMAT_LEVEL_FOR_OBSTACLE_CODES else status
+            return await self._rotations.execute_rotation_command(request)
+        return await self._rotations.read_status()
 
     def build_domain_status(self) -> coordination.DomainStatus:
         """Return the status of the domain and its members, including the progress of any pending domain change."""

@@ -6,7 +6,6 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
 from keystead.core.protocols.authentication import AuthenticationRequest
 from keystead.core.protocols.rpc_cbor.paths import find_target
 from keystead.core.request_ids import RequestIdGenerator, format_request_id
@@ -35,7 +34,7 @@ Reporter: TypeAlias = Callable[[str, str], None]
 class KmsApplication:
     """Handles the HTTP requests of the AWS KMS API. Owned by one event loop."""
 
-    def __init__(  # noqa: PLR0913 - the parts of the pipeline
+    def __init__(
         self,
         authentication: Authenticator,
         admission: AdmissionController,
@@ -45,8 +44,6 @@ class KmsApplication:
         report: Reporter,
         meter: RequestMetrics | None = None,
         permitted_stages: Mapping[tuple[Region, str], PostAuthorizationStage] = MappingProxyType({}),
-        *,
-        read_format_level: Callable[[], int] = lambda: MAX_SUPPORTED_FORMAT_LEVEL,
     ) -> None:
         """Serve the regions in ``executors``; ``report`` logs internal errors, and ``meter`` counts requests.
 
@@ -62,7 +59,6 @@ class KmsApplication:
         self._report = report
         self._meter = meter or RequestMetrics()
         self._permitted_stages = permitted_stages
-        self._read_format_level = read_format_level
 
     def __call__(self, request: HttpRequest, client: Responder) -> None:
         """Respond to one request, immediately or later. Never raises."""
@@ -82,7 +78,7 @@ class KmsApplication:
         elif cross_origin.is_preflight(request):
             client.respond(cross_origin.build_preflight_response(request, self._request_ids.generate()))
         elif target := find_target(request.path):
-            run_coroutine_inline(self._serve(request, client, CborProtocol(target, self._read_format_level)))
+            run_coroutine_inline(self._serve(request, client, CborProtocol(target)))
         else:
             started = self._meter.now()
             error = self._send_error(client, build_unknown_operation_error(request), self._request_ids.generate())

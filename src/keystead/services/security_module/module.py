@@ -13,7 +13,6 @@ from keystead.core.operations.key_store_port import UnconfiguredKeyStoreClient
 from keystead.core.operations.recipients import RecipientVerifier, RejectAllAttestationVerifier
 from keystead.core.operations.table import OPERATIONS_THAT_NEED_CONFIRMATION
 from keystead.core.ports import AppendOnlyLog, Buffer, Clock, Randomness
-from keystead.core.protocols import event_counts
 from keystead.core.protocols.event_counts import SIGNED_COUNT_QUERY_CODEC, CountPermit, CountQuery
 from keystead.core.protocols.event_lookup import (
     LOOKUP_AUTHORIZATION_CODEC,
@@ -160,8 +159,6 @@ class SecurityModule:
     def _sign_event_query_authorization(self, wanted: EventPageRequest | CountQuery, expires: int) -> bytes:
         module, sign = self.identity.id, self.identity.signing.sign_ed25519
         if isinstance(wanted, CountQuery):
-            if "/" in wanted.user_name:
-                self.vault.permitted_level.require_at_least(event_counts.MIN_FORMAT_LEVEL_FOR_EXACT_CALLERS)
             return SIGNED_COUNT_QUERY_CODEC.encode(CountPermit(module, expires, wanted), sign)
         return LOOKUP_AUTHORIZATION_CODEC.encode(LookupPermit(module, expires, wanted), sign)
 

@@ -8,7 +8,6 @@ from typing import Final
 from aiohttp.web import BaseRequest
 from msgspec.structs import replace
 
-from keystead.core.objects.access import SKIPS_DENIED_OBJECTS
 from keystead.core.objects.bucket_settings import SETTING_UPDATER_BY_OPERATION
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.document_schemas import SCHEMA_BY_OPERATION, rebuild_document
@@ -104,7 +103,7 @@ class RequestAuthorizer:
         if operation == "DeleteObjects":
             deletions, _ = parse_deletions(parsed.target.bucket, document)
             deleted = tuple([(entry.name.key, entry.name.version) for entry in deletions])
-            return {"deleted": deleted, "body": SKIPS_DENIED_OBJECTS}
+            return {"deleted": deleted}
         if operation in UPLOAD_PART_OPERATIONS:
             return {"data_keys": await self._find_upload_data_keys(parsed)}
         return {}

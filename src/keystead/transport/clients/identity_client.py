@@ -13,7 +13,7 @@ from http import HTTPStatus
 from typing import Any, Final
 
 from keystead.core.backoff import GREETING_TIMEOUT_SECONDS
-from keystead.core.failures import FailureCode, parse_code, translate_sentence
+from keystead.core.failures import FailureCode, parse_code
 from keystead.core.ports import Buffer, Channel, ChannelHandler, Network
 from keystead.core.protocols.authentication import (
     AuthenticationRequest,
@@ -130,7 +130,7 @@ def list_refusal_codes(response: IdentityResponse) -> list[FailureCode]:
     if response.status != HTTPStatus.SERVICE_UNAVAILABLE:
         return []
     body = response.body.decode(errors="replace")
-    return [parse_code(name) for name in _REASON_PATTERN.findall(body)] or translate_sentence(body)
+    return [parse_code(name) for name in _REASON_PATTERN.findall(body)]
 
 
 class _Connection(ChannelHandler):

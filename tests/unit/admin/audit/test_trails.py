@@ -22,7 +22,6 @@ from keystead.bootstrap.archiver import open_archive
 from keystead.cli.app import run_cli
 from keystead.core.audit.breaks import create_empty_extent
 from keystead.core.audit.reading import TrailReader
-from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.protocols.proof import VIA_SERVICE_CONDITION_KEY
 from keystead.host.data_directory import INSTALLATION_FILE, DataDirectory, Installation
@@ -40,6 +39,7 @@ from tests.simulators.audit_trails import (
     make_audit_block,
     make_session_claims,
     make_user_claims,
+    resume_trail,
     write_audit_file,
 )
 from tests.simulators.parties import FIXED_NOW_MS, Parties, make_module_identity, make_person, make_quorum_rule
@@ -712,7 +712,7 @@ SEARCHES = pytest.mark.parametrize("command", [("audit", "show"), ("usage",), ("
 def test_a_search_notices_that_a_stopped_module_has_lost_its_newest_files(data, capsys, command, lost):
     directory = data / "module-2" / "audit"
     log = HostLog(directory)
-    trail = AuditTrail(log, make_module_identity("module-2").signing)
+    trail = resume_trail(log, make_module_identity("module-2").signing)
     trail.record(make_audit_block(7))
     trail.sign()
     log.close()

@@ -52,6 +52,7 @@ STATUS = RotationStatus(
     obstacles=("a backup is to be made",),
     trouble="",
     counts=(),
+    obstacle_codes=("drop-needs-backup",),
 )
 STATUS_WITHOUT_ROTATION = msgspec.structs.replace(
     STATUS, number=0, orders=0, stage="", cause="", left=0, done=0, old=(), new=None

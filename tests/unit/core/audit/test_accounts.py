@@ -28,6 +28,7 @@ from tests.simulators.audit_trails import (
     make_audit_block,
     make_session_claims,
     make_user_claims,
+    resume_trail,
 )
 from tests.simulators.parties import make_module_identity
 from tests.simulators.simulated_host import MemoryLog
@@ -119,13 +120,11 @@ def test_long_audit_records_are_split() -> None:
 
 def test_a_trail_of_one_file_in_format_1_goes_on_in_format_2() -> None:
     """The chains cover its first records too, and no later writer returns to format 1."""
-    log, level = MemoryLog(), PermittedFormatLevel()
-    trail = AuditTrail(log, SIGNING_KEY, level)
-    trail.record(make_audit_block(1))
+    log = MemoryLog()
+    resume_trail(log, SIGNING_KEY).record(make_audit_block(1))
     assert read(log)[0].version == 1
-    level.raise_to(MIN_WRITTEN_FORMAT_LEVEL)
-    trail.record(make_audit_block(2))
-    AuditTrail(log, SIGNING_KEY).record(make_audit_block(3))
+    start_audit_trail(log).record(make_audit_block(2))
+    resume_trail(log, SIGNING_KEY).record(make_audit_block(3))
     reader, numbers = read(log)
     assert (sorted(log.files), numbers, reader.version) == ([1, 2, 3], [1, 2, 3], 2)
     assert (reader.accounts[ACCOUNT].uses, reader.since) == (3, 0)
@@ -135,7 +134,7 @@ def test_an_old_audit_trail_reports_when_per_account_chains_started() -> None:
     """The module does not read all of it when it begins the chains."""
     log = MemoryLog()
     for number in (1, 2):
-        AuditTrail(log, SIGNING_KEY).record(make_audit_block(number, time=number))
+        resume_trail(log, SIGNING_KEY).record(make_audit_block(number, time=number))
     trail = start_audit_trail(log)
     assert (trail.get_account_chain_head(ACCOUNT), trail.per_account_chains_start_time) == (HEAD_OF_EMPTY_HASH_CHAIN, 3)
     trail.record(make_audit_block(3))

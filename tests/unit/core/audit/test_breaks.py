@@ -16,7 +16,7 @@ from keystead.core.audit.reading import read_header
 from keystead.host.system import HostLog
 from keystead.host.terminal import ExitStatus
 from keystead.primitives.digest import Mac
-from tests.simulators.audit_trails import make_audit_block, write_audit_file
+from tests.simulators.audit_trails import make_audit_block, resume_trail, write_audit_file
 from tests.simulators.identity_trail import AUDIT_EVENT, KEY
 from tests.simulators.parties import make_module_identity
 
@@ -27,7 +27,7 @@ class Module:
 
     def start(self):
         self.log = HostLog(self.directory)
-        self.trail = writing.AuditTrail(self.log, make_module_identity("module-1").signing)
+        self.trail = resume_trail(self.log, make_module_identity("module-1").signing)
 
     def record(self):
         self.trail.record(make_audit_block(1))

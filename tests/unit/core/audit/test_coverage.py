@@ -14,14 +14,13 @@ from keystead.bootstrap.archiver import open_archive
 from keystead.cli.app import run_cli
 from keystead.core.audit.archiving import TrailStatus
 from keystead.core.audit.reading import TrailReader
-from keystead.core.audit.writing import AuditTrail
 from keystead.core.domain.quorum import QuorumRules
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk, HostLog
 from keystead.persistence.domain.domain_directory import publish_genesis_document
 from keystead.services.archiver.archiver import ArchivedTrail
 from tests.effort import choose_repetitions
-from tests.simulators.audit_trails import ACCOUNT, REGION, make_audit_block, write_audit_file
+from tests.simulators.audit_trails import ACCOUNT, REGION, make_audit_block, resume_trail, write_audit_file
 from tests.simulators.parties import Parties, make_module_identity, make_person, make_quorum_rule
 
 ADA = make_person("ada")
@@ -158,7 +157,7 @@ def test_files_that_were_deleted_by_hand_must_stay_in_the_archive(site):
 def test_an_acknowledgement_does_not_excuse_a_later_loss_at_the_end_of_the_archive(site, lost):
     site.play("ww")
     log = HostLog(site.local)
-    writer = AuditTrail(log, make_module_identity("module-1").signing)
+    writer = resume_trail(log, make_module_identity("module-1").signing)
     writer.record(make_audit_block(3))
     writer.sign()
     for number in (1, 2):

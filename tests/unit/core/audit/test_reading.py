@@ -4,10 +4,9 @@ import pytest
 
 from keystead.core.audit.blocks import INITIAL_CHAIN_DIGEST, ModuleAuditFileHeader, RecordBlock, encode_block
 from keystead.core.audit.reading import TrailReader
-from keystead.core.audit.writing import AuditTrail
 from keystead.errors import FormatError, TrailBroken
 from keystead.primitives.labels import DomainSeparationLabel
-from tests.simulators.audit_trails import make_audit_block
+from tests.simulators.audit_trails import make_audit_block, resume_trail
 from tests.simulators.parties import make_module_identity
 from tests.simulators.simulated_host import MemoryLog
 
@@ -26,7 +25,7 @@ def log() -> MemoryLog:
 
 def write(log: MemoryLog, *numbers: int) -> None:
     """Write a part with these uses."""
-    trail = AuditTrail(log, SIGNING_KEY)
+    trail = resume_trail(log, SIGNING_KEY)
     for number in numbers:
         trail.record(make_audit_block(number))
         trail.sign()
@@ -65,7 +64,7 @@ def test_reading_continues_when_an_audit_file_grows(log: MemoryLog) -> None:
 def test_a_torn_block_is_ignored(log: MemoryLog, *, is_length_lost: bool) -> None:
     """Whichever of its sectors a crash left."""
     end = len(log.files[1])
-    trail = AuditTrail(MemoryLog(log.files), SIGNING_KEY)
+    trail = resume_trail(MemoryLog(log.files), SIGNING_KEY)
     trail.record(make_audit_block(3))
     started = log.files.pop(2)
     log.files[1] += bytes(512) + started[512:1000] if is_length_lost else started[:1000]
@@ -99,7 +98,7 @@ def make_trail_with_long_block(place: int) -> tuple[MemoryLog, int]:
     log, start, filling = MemoryLog(), 0, SECTOR_BYTES
     while start % SECTOR_BYTES != place:
         log = MemoryLog()
-        AuditTrail(log, SIGNING_KEY).record(make_audit_block(1, contexts=({"": "a" * filling},)))
+        resume_trail(log, SIGNING_KEY).record(make_audit_block(1, contexts=({"": "a" * filling},)))
         start, filling = len(log.files[1]), filling + 1
     log.files[1] += encode_block(
         make_audit_block(2, contexts=({"": "a" * SECTOR_BYTES},)), read(log).digest, AUDIT_TRAIL_MAC

@@ -20,6 +20,7 @@ from keystead.core.domain_key_rotation.rotation import (
     find_newly_retired_domain_keys,
     list_reasons_to_keep_old_keys,
 )
+from keystead.core.failures import FailureCode
 from keystead.errors import RotationDenied
 from keystead.identifiers import DomainKeyId
 from tests.simulators.modules import ModuleDomain
@@ -122,7 +123,7 @@ def test_no_domain_key_is_dropped_that_a_replica_may_need(states: dict[str, Doma
     (reason,) = list_reasons_to_keep_old_keys(
         _make_rotation_ready_for_drop(states), states["retired"], 0, [NO_DOMAIN_KEYS], NOW, ["standby-2"]
     )
-    assert "standby-2" in reason
+    assert "standby-2" in reason.text
 
 
 def test_a_drop_without_obstacles(states: dict[str, DomainState]) -> None:
@@ -156,7 +157,8 @@ def test_each_missing_condition_is_an_obstacle(
     (told,) = list_reasons_to_keep_old_keys(
         replace(_make_rotation_ready_for_drop(states), **changed), states["retired"], live, backups, now
     )
-    assert words in told
+    assert words in told.text
+    assert (told.code is FailureCode.DROP_NEEDS_BACKUP) == (not backups)
 
 
 def test_a_backup_that_needs_an_old_domain_key_does_not_count(states: dict[str, DomainState]) -> None:
@@ -165,7 +167,7 @@ def test_a_backup_that_needs_an_old_domain_key_does_not_count(states: dict[str, 
     (told,) = list_reasons_to_keep_old_keys(
         _make_rotation_ready_for_drop(states), states["retired"], 0, [frozenset({old, new})], NOW
     )
-    assert "does not need the old domain keys" in told
+    assert "does not need the old domain keys" in told.text
     assert (
         list_reasons_to_keep_old_keys(
             _make_rotation_ready_for_drop(states), states["retired"], 0, [frozenset({old, new}), frozenset({new})], NOW

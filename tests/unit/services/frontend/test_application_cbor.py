@@ -39,9 +39,3 @@ def test_the_protocols_cannot_be_mixed():
     both = HEADERS | {"X-Amz-Target": "TrentService.ListKeys"}
     assert asyncio.run(front_end.call("", b"\xa0", path=PATH, headers=both)).error[1] == "UnknownOperationException"
     assert asyncio.run(front_end.call("ListKeys", b"\xa0")).error[1] == "SerializationException"
-
-
-def test_nothing_reaches_services_of_the_last_release(monkeypatch):
-    front_end = FrontEnd()
-    monkeypatch.setattr(front_end.application, "_read_format_level", lambda: 11)
-    assert "keystead upgrade finish" in refuse(front_end)["message"]

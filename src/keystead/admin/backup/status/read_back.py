@@ -6,7 +6,6 @@ from typing import Final
 from keystead.admin.backup.status.continuous_status import ContinuousBackupReport
 from keystead.backup.state import continuous_files
 from keystead.backup.state.state_files import READ_BACK_REQUEST_FILE
-from keystead.core.protocols.coordination import FormatLevelStatus
 from keystead.errors import OperatorError
 from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.host.system import HostClock
@@ -15,8 +14,6 @@ from keystead.primitives import presence
 from keystead.primitives.randomness import SystemRandomness
 
 TIMEOUT_SECONDS: Final = 20
-_FIRST_LEVEL_WITH_REQUESTS: Final = 12
-"""A coordinator that reads only lower format levels never answers a request."""
 _BYTES_PER_MINUTE: Final = 10_000_000
 """Monitoring may run the check every minute, and a bucket's provider may charge for each download."""
 _MAX_READING_MINUTES: Final = 120
@@ -35,9 +32,7 @@ def is_reading_recent(age_ms: int, backup_bytes: int) -> bool:
     return 0 <= age_ms < min(backup_bytes // _BYTES_PER_MINUTE, _MAX_READING_MINUTES) * 60_000
 
 
-async def refresh_comparison(
-    data: Path, continuous: ContinuousBackupReport | None, levels: FormatLevelStatus | None
-) -> bool:
+async def refresh_comparison(data: Path, continuous: ContinuousBackupReport | None) -> bool:
     """Return whether the coordinator's files say what the target has now, or had at a reading that still counts."""
     # In each of these states, the coordinator would not answer, and a finding says why.
     if continuous is None or continuous.failing or continuous.host_rolled_back:
@@ -47,16 +42,9 @@ async def refresh_comparison(
         catalog = continuous_files.read_catalog(data)
         if not (is_automatic and catalog and catalog.entries):
             return False
-        if levels is not None and levels.newest < _FIRST_LEVEL_WITH_REQUESTS:
-            return _has_hourly_reading(data)
         return await _read_again(data, catalog.entries[-1].size)
     except OSError, OperatorError:  # the disk is full or read-only, or the files are another user's
         return False
-
-
-def _has_hourly_reading(data: Path) -> bool:
-    report = continuous_files.read_target_report(data)
-    return report is not None and 0 <= HostClock().now() - report.time < _MAX_READING_MINUTES * 60_000
 
 
 async def _read_again(data: Path, backup_bytes: int) -> bool:

@@ -303,7 +303,7 @@ function isHourPartial(start, { CompleteSince = 0, ModulesAway }) {
     return start < CompleteSince || ModulesAway.some(({ CompleteUntil = 0 }) => CompleteUntil < end);
 }
 
-/** `total` is the number of different names, which a front end of version 0.12 does not tell. */
+/** `total` is the number of different names, which a front end of version 0.12 does not tell. Ends with 0.14. */
 function renderRanking(noun, ranked, total, renderName, remark = undefined) {
     const renderEntry = ({ Name, Count }) =>
         h(

@@ -129,7 +129,7 @@ def _get_requested_alias(request: extension.CreateNamedKeyRequest) -> AliasName:
     """Return the alias that a request asks for; raises ValidationException if its members do not fit together."""
     if request.key_id is None and request.new_key_name is None:
         raise build_missing_member_error("keyId")
-    # A module of 0.12 ignores these members, but rejects a request without KeyId.
+    # A module of 0.12 ignores these members, but rejects a request without KeyId. Ends with 0.14.
     if request.key_id and (request.new_key_name or request.key_spec or request.key_usage or request.tags):
         raise build_validation_error("KeySpec, KeyUsage and Tags need NewKeyName, which takes the place of KeyId")
     return AliasName(f"{ALIAS_PREFIX}{request.key_id or request.new_key_name}")

@@ -4,17 +4,15 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from keystead.core.domain_key_rotation.repository import RotationRepository
 from keystead.core.domain_key_rotation.rotation import (
-    MISSING_BACKUP_REASON,
     Rotation,
     RotationCause,
     RotationEvent,
     RotationStage,
 )
-from keystead.core.failures import FailureCode
 from keystead.core.protocols import coordination
 from keystead.core.protocols.module_session.rewrapping import (
     decode_domain_key_usage_response,
@@ -69,6 +67,7 @@ class RotationCommandHandler:
         state, _ = self._ledger.installed
         listed = [DomainKeyId(entry.id) for entry in state.domain_keys]
         usages = zip(listed, await self._rotations.list_usage(listed), strict=True)
+        obstacles = await self._rotator.list_reasons_to_keep_old_keys()
         return coordination.RotationStatus(
             domain=state.domain_id,
             number=0 if rotation is None else rotation.number,
@@ -84,7 +83,8 @@ class RotationCommandHandler:
             rate=0 if rotation is not None and rotation.is_stopped else self._rewrapper.pace.rate,
             old=() if rotation is None else rotation.old,
             new=_find_new_domain_key(rotation, listed),
-            obstacles=await self._rotator.list_reasons_to_keep_old_keys(),
+            obstacles=tuple(obstacle.text for obstacle in obstacles),
+            obstacle_codes=tuple(obstacle.code.value for obstacle in obstacles),
             trouble=self._describe_blocker(rotation),
             counts=tuple(
                 [coordination.DomainKeyUsageCounts(key, usage.operations, usage.refusals) for key, usage in usages]
@@ -140,13 +140,6 @@ class RotationCommandHandler:
         if rotation.stage is RotationStage.RESEALING and not self._frame_client.live_count:
             return "no module is available to rewrap keys"
         return self._rotator.blocker
-
-
-def add_obstacle_codes(status: coordination.RotationStatus) -> coordination.RotationStatusWithCodes:
-    """Return a status that this program has written, with a code for each obstacle."""
-    known = {MISSING_BACKUP_REASON: FailureCode.DROP_NEEDS_BACKUP}
-    codes = tuple(known.get(obstacle, FailureCode.OTHER).value for obstacle in status.obstacles)
-    return coordination.RotationStatusWithCodes(**asdict(status), obstacle_codes=codes)
 
 
 def _apply_rotation_command(rotation: Rotation, order: coordination.RotationCommand) -> Rotation:

@@ -26,6 +26,7 @@ from keystead.core.domain_key_rotation.rotation import (
     find_newly_retired_domain_keys,
     list_reasons_to_keep_old_keys,
 )
+from keystead.core.failures import Failure
 from keystead.core.keys.repository import WriteFenceForDomainKeys
 from keystead.core.ports import Clock
 from keystead.core.protocols.coordination import RotationSchedule
@@ -219,7 +220,7 @@ class Rotator:
             quorum_requests=tuple(list_rotation_steps_needing_others(state.rules, self._operator.identity.operator)),
         )
 
-    async def list_reasons_to_keep_old_keys(self) -> tuple[str, ...]:
+    async def list_reasons_to_keep_old_keys(self) -> tuple[Failure, ...]:
         """Return the reasons why the old domain keys of the latest rotation cannot be dropped yet."""
         rotation = await self._rotations.get_latest()
         return (
@@ -228,7 +229,7 @@ class Rotator:
             else await self._list_reasons_to_keep_old_keys(rotation)
         )
 
-    async def _list_reasons_to_keep_old_keys(self, rotation: Rotation) -> tuple[str, ...]:
+    async def _list_reasons_to_keep_old_keys(self, rotation: Rotation) -> tuple[Failure, ...]:
         state, _ = self._coordinator.ledger.installed
         live = 0 if await self._rewrapper.is_complete(rotation.old) else max(1, self._rewrapper.pace.remaining_keys)
         backups = await self._rotations.list_domain_keys_needed_by_backups(rotation.last_rewrap)
@@ -252,7 +253,7 @@ class Rotator:
         if rotation is None or not rotation.is_unfinished or not gone <= set(rotation.old):
             raise DropDenied("no rotation has replaced the domain key: begin one")
         if reasons := await self._list_reasons_to_keep_old_keys(rotation):
-            raise DropDenied("; ".join(filter(None, (*reasons, self.blocker))))
+            raise DropDenied("; ".join(filter(None, (*(reason.text for reason in reasons), self.blocker))))
         await self._require_only_shredded_keys_left(tuple(gone))
 
     async def _require_safe_to_retire_domain_keys(self, retired: tuple[DomainKeyId, ...], before: DomainState) -> None:

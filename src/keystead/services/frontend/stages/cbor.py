@@ -1,6 +1,5 @@
 """The first and the last stage for a request in Smithy RPC v2 CBOR. The stages in between do not tell it from JSON."""
 
-from collections.abc import Callable
 from typing import Final
 
 from keystead.core.protocols.authentication import AuthenticationRequest
@@ -17,18 +16,15 @@ from keystead.primitives.digest import sha256
 from keystead.services.frontend.stages import receive, render
 from keystead.transport.http.messages import HttpRequest, HttpResponse, encode_response_head
 
-MIN_FORMAT_LEVEL_FOR_CBOR: Final = 12
-"""The authentication services and modules of version 0.11 would refuse these requests with false reasons."""
 _TARGET_HEADERS: Final = frozenset({b"x-amz-target", b"x-amzn-target"})
 
 
 class CborProtocol:
     """Receives and answers one request."""
 
-    def __init__(self, target: bytes, read_format_level: Callable[[], int]) -> None:
+    def __init__(self, target: bytes) -> None:
         """``target`` is what the request's path names."""
         self._target = target
-        self._read_format_level = read_format_level
 
     def receive(self, request: HttpRequest) -> receive.ReceivedRequest:
         """Return the parsed, still unauthenticated request; raises ServiceError."""
@@ -46,11 +42,6 @@ class CborProtocol:
         receive.check_content_type(request.get_header(request.names.content_type), rendering.CONTENT_TYPE)
         if not is_cbor_map(request.body):
             raise ServiceError("SerializationException", "The request body is not a CBOR map.")
-        if self._read_format_level() < MIN_FORMAT_LEVEL_FOR_CBOR:
-            raise ServiceError(
-                "UnknownOperationException",
-                "Requests in CBOR are served once an operator has run keystead upgrade finish. Until then, send JSON.",
-            )
         names, values = b"%b;%b" % (PATH_HEADER.encode(), request.names.text), (request.path, *request.values)
         digest = sha256(request.body)
         signed = AuthenticationRequest(request.query, names, values, digest, request.source, request.secure)

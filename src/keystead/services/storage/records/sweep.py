@@ -57,14 +57,14 @@ class LeftoverMetadataCleaner:
         by_bucket: defaultdict[str, list[str]] = defaultdict(list)
         for key in await self._list_old_records(METADATA_UPDATES_PREFIX):
             by_bucket[key.split("/")[1]].append(f"{SYSTEM_BUCKET}/{key}")
+        failure = None
         for bucket, amendments in by_bucket.items():
-            is_gone = await self._is_bucket_gone(bucket)
-            for name in (
-                amendments
-                if is_gone
-                else await find_orphaned_amendments(self._store, ObjectName(bucket, ""), amendments)
-            ):
-                await self._store.read("DELETE", name)
+            orphans = amendments
+            if not await self._is_bucket_gone(bucket):
+                orphans = list(await find_orphaned_amendments(self._store, ObjectName(bucket, ""), amendments))
+            failure = await self._delete_all(orphans) or failure
+        if failure:
+            raise failure
 
     async def sweep_uploads(self) -> None:
         """Delete the service's records of multipart uploads that no longer exist; raises ServiceError.
@@ -77,8 +77,18 @@ class LeftoverMetadataCleaner:
             if keys:
                 unfinished = await self._list_unfinished_uploads()
                 keys = [key for key in keys if key.removeprefix(UPLOADS_PREFIX).partition("-")[0] not in unfinished]
-        for key in keys:
-            await self._store.read("DELETE", f"{SYSTEM_BUCKET}/{key}")
+        if failure := await self._delete_all([f"{SYSTEM_BUCKET}/{key}" for key in keys]):
+            raise failure
+
+    async def _delete_all(self, names: list[str]) -> ServiceError | None:
+        """Return the last error, because a record that the store refuses to delete must not keep the others."""
+        failure = None
+        for name in names:
+            try:
+                await self._store.delete(name)
+            except ServiceError as error:
+                failure = error
+        return failure
 
     async def _is_bucket_gone(self, bucket: str) -> bool:
         """Whether a bucket was deleted: its record is missing, and the object store reports no such bucket."""

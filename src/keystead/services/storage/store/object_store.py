@@ -223,6 +223,12 @@ class ObjectStore:
         require_success(response, response_body)
         return True
 
+    async def delete(self, name: str) -> None:
+        """Delete an object, if it exists; raises ServiceError."""
+        response, body = await self.read("DELETE", name)
+        if response.status != HTTPStatus.NOT_FOUND:
+            require_success(response, body)
+
     async def make_bucket(self, name: str, headers: Mapping[str, str] | None = None) -> bool:
         """Create a bucket; return False if the storage service already owns it.
 
