@@ -12,6 +12,7 @@ from tests.acceptance.production_hosts import retry_until_success
 from tests.hosts import joining, own_database, pages
 from tests.hosts.machines import Disk, Machine
 from tests.hosts.site import Ciphertext, Site
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
 
@@ -77,8 +78,13 @@ def require_no_sessions_from_a_cut_off_host(site: Site) -> None:
     assert assume_role() == "ServiceUnavailable"
 
     assert "issues sessions" in stray.run("keystead host emergency on --yes")
+
+    def run(*words):
+        return stray.try_run(f"keystead {' '.join(words)} 2>/dev/null")
+
+    run_twice(run, "host emergency on", "--yes")
     assert assume_role() == "served"
-    stray.run("keystead host emergency off")
+    run_twice(run, "host emergency off")
     assert assume_role() == "ServiceUnavailable"
 
     stray.network.stop_dropping()

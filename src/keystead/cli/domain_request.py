@@ -260,13 +260,13 @@ def change_rules(
 
     Changes without a rule of their own need the default quorum, which --constitutional sets.
     """
-    from keystead.admin.domain.changes import build_change_to_edit_rules, build_change_to_replace_rules
+    from keystead.admin.domain.changes import build_change_to_replace_rules
+    from keystead.admin.domain.requests import request_rule_edit
 
     rules, successors = rule or [], parse_unique_pairs(replace, "--replace")
     if successors or (keep and (constitutional or rules)):
-        return _request_change(
-            context, lambda state, _: build_change_to_edit_rules(state, constitutional, rules, successors)
-        )
+        source, request_options = context.obj
+        return request_rule_edit(source, constitutional, rules, successors, request_options)
     if constitutional is not None:
         return _request_change(context, lambda state, _: build_change_to_replace_rules(state, constitutional, rules))
     raise UsageError("the new rules are incomplete", "give --constitutional, --replace, or --keep with --rule")

@@ -8,13 +8,25 @@ import typer
 
 from keystead.cli.domain_request import LoseKeysOption
 from keystead.cli.host import RootOption
+from keystead.cli.options import RARE_OPTIONS
 from keystead.output.result import Result
 
 SshOption = Annotated[
-    str, typer.Option(metavar="COMMAND", envvar="KEYSTEAD_SSH", help='The SSH program and its options: "ssh -p 2222".')
+    str,
+    typer.Option(
+        metavar="COMMAND",
+        envvar="KEYSTEAD_SSH",
+        help='The SSH program and its options: "ssh -p 2222".',
+        rich_help_panel=RARE_OPTIONS,
+    ),
 ]
 RemoteCommandOption = Annotated[
-    str, typer.Option(metavar="COMMAND", help='What runs keystead as root on the hosts, such as "sudo keystead".')
+    str,
+    typer.Option(
+        metavar="COMMAND",
+        help='What runs keystead as root on the hosts, such as "sudo keystead".',
+        rich_help_panel=RARE_OPTIONS,
+    ),
 ]
 ViaOption = Annotated[str, typer.Option(metavar="USER@HOST", help="A running host of the installation.")]
 KeysOption = Annotated[

@@ -234,7 +234,12 @@ def test_the_original_keeps_the_keys_that_its_clone_has_destroyed(tmp_path: Path
         client = service.create_client(retries=SINGLE_ATTEMPT_RETRIES)
         wait_until(lambda: get_outcome(client.describe_key, KeyId=shredded) != "served")
         recovery = run_keystead_command("repository", "recover", "--yes", "--yes", "--json", "--data", str(data))
-        assert json.loads(recovery.stdout) == {"recovered": 2, "remaining": 2, "unconfirmed_keys": [shredded, deleted]}
+        assert json.loads(recovery.stdout) == {
+            "recovered": 2,
+            "remaining": 2,
+            "unconfirmed_keys": [shredded, deleted],
+            "changed": True,
+        }
         assert get_outcome(client.describe_key, KeyId=deleted) == "KMSInternalException"
         (advised,) = re.findall(r"keystead (repository accept-loss [^;]*)", recovery.stderr)
         run(*shlex.split(advised), "--yes")

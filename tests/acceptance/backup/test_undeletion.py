@@ -13,6 +13,7 @@ from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.acceptance.shifted_clock import shift_clock
 from tests.backup_files import write_copy
 from tests.simulators.policies import make_shreddable_policy
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -60,11 +61,12 @@ def test_a_restored_host_undeletes_the_key_that_every_backup_has_as_overdue(tmp_
         assert get_outcome(client.describe_key, KeyId=arn) == "NotFoundException"
 
         revived = {"key": arn, "aliases": [], "grants": {}, "age_limit": "", "unused_from": ""}
-        assert json.loads(undelete(data, arn).stdout) == {"undeleted": [arn], "keys": [revived]}
+        reports = run_twice(lambda *_: undelete(data, arn), "domain request undelete-keys")
+        assert reports[0] == {"undeleted": [arn], "keys": [revived], "changed": True}
         assert get_outcome(client.decrypt, CiphertextBlob=blob) == "DisabledException"
         client.enable_key(KeyId=arn)
         assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"
-        assert json.loads(undelete(data, arn).stdout) == {"undeleted": []}
+        assert json.loads(undelete(data, arn).stdout) == {"undeleted": [], "changed": False}
         assert json.loads(run(data, "repository", "losses", "--json"))["rolled_back_keys"] == []
     search = ("audit", "show", "--operation", "Keystead.UndeleteKey", "--key", arn, "--json")
     event = json.loads(run(data, *search, status=ExitStatus.WAITING))  # the trails from before the restore are missing

@@ -179,7 +179,10 @@ def add_with_a_second_signature(first: Host, second: Host) -> None:
         "request": "3-add-operator.request",
         "changed": True,
     }
-    signing = [f"--sign-with={request.with_name(name)}" for name in ("ada", "ben")]
-    without_ssh = run_keystead_command("domain", "request", "--data", str(first.state), *signing, "share-rotation")
-    assert "version 3 is installed" in without_ssh.stdout, without_ssh.stderr
+    shared, data = str(request.with_name("shared")), f"--data={first.state}"
+    without_ssh = ("domain", "request", data, "--output", shared, "share-rotation", "--json")
+    run_twice(lambda *_: run_keystead_command(*without_ssh), "domain request share-rotation")
+    for name in ("ada", "ben"):
+        run_json_command("operator", "sign", shared, data, f"--key={request.with_name(name)}", "-o", f"{shared}.{name}")
+    assert run_json_command("domain", "install", shared, f"{shared}.ada", f"{shared}.ben", data)["installed"] == 3
     run_twice(partial(run_via, first), "host add", "host-b", signature, "--key", "ben", "--yes")

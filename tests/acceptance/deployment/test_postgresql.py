@@ -18,6 +18,7 @@ from keystead.persistence.engines.engine import open_database_context
 from tests.acceptance.service import REPOSITORY, run_keystead_command, running_keystead
 from tests.backup_files import write_copy
 from tests.postgresql import PostgresqlServer, running_server
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("postgresql")]
 
@@ -53,10 +54,10 @@ def test_keys_live_in_the_database_and_a_backup_restores_them_anywhere(
         backup = write_copy(data, tmp_path)
     assert not (data / "repository.sqlite").exists()
     run_command("restore", *backup, "--data", str(restored), "--against", str(data))
-    assert "moved 1 keys" in run_command("repository", "move", other, "--data", str(restored))
+    assert run_twice(run_keystead_command, "repository move", other, "--data", restored)[0]["keys"] == 1
     (restored / "repository.sqlite").unlink()
     extended = other + ("&" if "?" in other else "?")
-    for refused in (url, other, f"{extended}channel_binding=require"):
+    for refused in (url, f"{extended}channel_binding=require"):
         assert run_keystead_command("repository", "move", refused, "--data", str(restored)).returncode
     run_command("repository", "move", f"{extended}connect_timeout=10", "--data", str(restored))
     assert "connect_timeout=10" in (restored / "installation.toml").read_text()

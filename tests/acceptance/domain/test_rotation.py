@@ -15,12 +15,12 @@ import pytest
 
 from keystead.core.protocols.coordination import RotationAction, RotationStatus, sign_rotation_command
 from keystead.errors import PeerUnavailable, RotationDenied
-from keystead.host.terminal import ExitStatus
 from keystead.transport.clients.coordinator_client import fetch_rotation_status, send_rotation_command
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance.service import count_records_under, is_repository_locked, modify_repository, run_keystead_command
 from tests.acceptance.service_processes import TIMEOUT_SECONDS, ServiceProcesses, running_services
 from tests.effort import choose_repetitions
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.real_processes("coordinator", "module-1", "module-2"), pytest.mark.slow]
 of_one_service = pytest.mark.xdist_group("rotation")
@@ -314,9 +314,8 @@ def test_damaged_keys_stop_a_rotation_until_a_quorum_discards_them(small_service
         time.sleep(0.1)
     operator = str(data / "operator" / "operator_key")
     request = ("domain", "request", "--data", str(data), "--sign-with", operator, "discard-damaged")
-    assert (
-        run_keystead_command(*request, small_service.keys[0]).returncode == ExitStatus.NOT_FOUND
-    )  # nothing of it is damaged
+    assert "not damaged" in run_keystead_command(*request, small_service.keys[0]).stdout
+    run_twice(lambda *words: run_keystead_command(*request, *words[3:]), "domain request discard-damaged", versions)
     done = run_keystead_command(*request, versions, whole)
     assert done.returncode == 0, done.stderr
     assert f"key/{whole}, and all data encrypted with it" in done.stderr

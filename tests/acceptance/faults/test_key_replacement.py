@@ -10,6 +10,7 @@ import tarfile
 from collections import Counter
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -22,6 +23,7 @@ from keystead.host.service_names import read_module_list
 from tests.acceptance import incident
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import Service, run_keystead_command, running_keystead
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 KILLER = Path(__file__).with_name("killed_key_replacement.py")
@@ -144,7 +146,8 @@ def test_each_refusal_changes_nothing_and_names_the_command_that_goes_on(host: H
 
     (confirmed,) = re.findall(r"if the answer is yes, run: (.*)", question)
     spared = ("module-1", "module-2", "coordinator", "authentication", "identity")
-    host.run(" --not-exposed ".join((confirmed, *spared)))
+    options = shlex.split(" --not-exposed ".join((confirmed, *spared)).partition("replace-keys")[2])
+    run_twice(partial(run_keystead_command, cwd=host.folder), "host replace-keys", *options)
     (replaced,) = host.read_state().removed_operators
     assert host.exposed.operators_by_id[replaced].name == "cryptography"
     assert host.read_state().members == host.exposed.members

@@ -19,6 +19,7 @@ from tests.acceptance.service import (
 )
 from tests.backup_files import write_copy
 from tests.postgresql import running_server
+from tests.twice import run_twice
 
 pytestmark = pytest.mark.slow
 NO_RETRIES = {"retries": {"total_max_attempts": 1}}
@@ -65,7 +66,8 @@ def test_a_promoted_asynchronous_standby_is_noticed_and_its_missing_changes_are_
                 kms.create_key()
             kms.disable_key(KeyId=untouched["KeyId"])
 
-            assert run_command(data, "recover", "--yes") == {"recovered": 3, "remaining": 0, "unconfirmed_keys": []}
+            report, _ = run_twice(run_keystead_command, "repository recover", "--yes", "--data", data)
+            assert report == {"recovered": 3, "remaining": 0, "unconfirmed_keys": [], "changed": True}
             assert kms.decrypt(CiphertextBlob=ciphertext)["Plaintext"] == b"payroll"
             assert kms.list_grants(KeyId=granted["KeyId"])["Grants"] == []
             assert not kms.describe_key(KeyId=untouched["KeyId"])["KeyMetadata"]["Enabled"]
@@ -113,6 +115,7 @@ def test_evidence_survives_a_restart_and_only_the_operator_accepts_the_loss(tmp_
             "recovered": 1,
             "remaining": 0,
             "unconfirmed_keys": [],
+            "changed": True,
         }
         wait_until(lambda: get_outcome(kms.encrypt, KeyId=key, Plaintext=b"x") == "DisabledException")
 

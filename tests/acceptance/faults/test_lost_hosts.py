@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -17,6 +18,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.production_hosts import ProductionHost, retry_until_success, run_json_command
 from tests.acceptance.service import read_status_json, run_keystead_command
 from tests.postgresql import running_server
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.soak, pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -38,9 +40,12 @@ class ThreeHosts:
             named = ("--name", f"host-{host.root.name}", "--address", host.address, "--identity", "--modules", "1")
             joined = host.provision("join", invitation, *named)
             host.start()
-            request = ("domain", "request", "--data", str(first.state), "--yes", "--sign-with", self.key)
-            assert_succeeded(run_keystead_command(*request, "add-host", joined["application"]))
+            run_twice(partial(self.request, first), "domain request add-host", joined["application"])
             host.wait_for_authentication_service()
+
+    def request(self, host, *words: str) -> subprocess.CompletedProcess[str]:
+        """Run a subcommand of ``domain request`` on a host, and install its change."""
+        return run_keystead_command(*words[:2], "--data", str(host.state), "--yes", "--sign-with", self.key, *words[2:])
 
     def sign(self, printed: str) -> list[str]:
         """Return the arguments of the request at the end of a text, with the operator's key."""
@@ -94,12 +99,17 @@ def test_the_printed_commands_remove_two_lost_hosts(domain: ThreeHosts) -> None:
         finally:
             process.kill()
     assert abandoning.count("--lost") == 3
-    assert_succeeded(run_keystead_command(*domain.sign(abandoning)))
-    wait_until(lambda: read_status_json(left.state)["domain"]["installing"] is None)
+
+    def abandon(*_words):
+        finished = run_keystead_command(*domain.sign(abandoning), "--json")
+        wait_until(lambda: read_status_json(left.state)["domain"]["installing"] is None)
+        return finished
+
+    run_twice(abandon, "domain request abandon")
 
     removing = wait_for_step(left, "remove-host --lost host-a host-b")
     assert domain.sign(removing) == domain.sign(refused.stderr)
-    assert_succeeded(run_keystead_command(*domain.sign(removing)))
+    run_twice(lambda *_: run_keystead_command(*domain.sign(removing), "--json"), "domain request remove-host")
     state = json.loads(run_keystead_command("domain", "show", "--data", str(left.state), "--json").stdout)["state"]
     names = {line.split()[0] for line in (*state["members"], *state["operators"])}
     assert {name for name in names if not name.startswith("host-c")} == {"operator"}

@@ -143,15 +143,22 @@ def _parse_rules_by_kind(state: DomainState, rules_by_kind: Sequence[str]) -> tu
 
 
 def build_change_to_edit_rules(
-    state: DomainState, default_rule: str | None, rules_by_kind: Sequence[str], replacements: Mapping[str, str]
+    state: DomainState,
+    default_rule: str | None,
+    rules_by_kind: Sequence[str],
+    replacements: Mapping[str, str],
+    former_signers: Collection[bytes] = (),
 ) -> change_request.ReplaceQuorumRules:
-    """Return the change that keeps the rules that are not given, and then replaces operators in all rules."""
+    """Return the change that keeps the rules that are not given, and then replaces operators in all rules.
+
+    One of the ``former_signers``, whom earlier rules have named, may already be replaced.
+    """
     default = state.rules.constitutional if default_rule is None else rule_syntax.parse_rule(default_rule, state)
     given = _parse_rules_by_kind(state, rules_by_kind)
     given_kinds = {entry.kind for entry in given}
     kept = [entry for entry in state.rules.routine if entry.kind not in given_kinds]
     routine = sorted((*kept, *given), key=lambda entry: entry.kind)
-    successors = _find_successors(state, quorum.QuorumRules(default, tuple(routine)), replacements)
+    successors = _find_successors(state, quorum.QuorumRules(default, tuple(routine)), replacements, former_signers)
     routine = [
         quorum.RuleForRequestKind(entry.kind, quorum.replace_operators(entry.rule, successors)) for entry in routine
     ]
@@ -181,7 +188,7 @@ def _suggest_wider_rules(
 
 
 def _find_successors(
-    state: DomainState, rules: quorum.QuorumRules, replacements: Mapping[str, str]
+    state: DomainState, rules: quorum.QuorumRules, replacements: Mapping[str, str], former_signers: Collection[bytes]
 ) -> dict[bytes, bytes]:
     by_option = {f"--rule {change_preview.format_request_kind(entry.kind)}": entry.rule for entry in rules.routine}
     by_option["--constitutional"] = rules.constitutional
@@ -190,7 +197,7 @@ def _find_successors(
         old, new = (rule_syntax.find_operator(name, state.operators).id for name in (old_name, new_name))
         affected = [option for option, rule in by_option.items() if old in quorum.iter_operators(rule)]
         with_new = [option for option, rule in by_option.items() if new in quorum.iter_operators(rule)]
-        if not affected and not with_new:
+        if not affected and not (with_new and old in former_signers):
             raise FormatError(f"no quorum rule names {old_name}")
         if with_both := [option for option in affected if option in with_new]:
             raise ForbiddenError(

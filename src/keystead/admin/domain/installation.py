@@ -56,7 +56,7 @@ def install_request_file(
     domain = documents.read_domain(documents.DomainDocumentLocation(data=data))
     try:
         decoded = change_request.CODEC.decode(approved.request)
-        if done := _describe_installed_request(domain, decoded):
+        if done := _describe_installed_request(domain, decoded, data):
             return add_remaining_steps(done, decoded.change, data)
         documents.require_current_request(domain, decoded)
         now = system.HostClock().now()
@@ -75,7 +75,9 @@ def install_request_file(
     return install_approved_request(data, approved, submitter, module)
 
 
-def _describe_installed_request(domain: DomainDirectory, request: change_request.ChangeRequest) -> Result | None:
+def _describe_installed_request(
+    domain: DomainDirectory, request: change_request.ChangeRequest, data: Path
+) -> Result | None:
     if version := documents.find_installed_version(domain, request):
         line = f"this request is already installed, as version {version}"
         if version < domain.state.version:
@@ -84,6 +86,11 @@ def _describe_installed_request(domain: DomainDirectory, request: change_request
     # The token of a rotation may be pruned, or another request may have made the same change.
     if request.domain == domain.state.domain and (line := goals.describe_reached_goal(domain.state, request.change)):
         return Result(report={"installed": domain.state.version}, changed=False, lines=[line])
+    if isinstance(request.change, change_request.AbandonPendingDomainToken) and request.predecessor == domain.hash:
+        with suppress(PeerUnavailable):
+            if peers.LocalServicesClient(data).fetch_pending_token_hash() is None:
+                line = "the change is already abandoned"
+                return Result(report={"given_up": domain.state.version + 1}, changed=False, lines=[line])
     return None
 
 

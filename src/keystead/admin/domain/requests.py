@@ -1,6 +1,7 @@
 """Creates domain change requests, and validates requests and their signatures."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import chdir
 from functools import partial
 from pathlib import Path
 from typing import TypeAlias
@@ -168,6 +169,22 @@ def request_operator_removal(source: documents.DomainDocumentLocation, name: str
     return request_change(source, build_change, options)
 
 
+def request_rule_edit(
+    source: documents.DomainDocumentLocation,
+    default_rule: str | None,
+    rules: Sequence[str],
+    successors: Mapping[str, str],
+    options: RequestOptions,
+) -> Result:
+    """Request a change of some quorum rules, as ``request_change`` does."""
+    former = set().union(*map(list_operators_in_rules, documents.list_states(documents.read_domain(source))))
+
+    def build_change(state: DomainState, _: peers.LocalServicesClient) -> change_request.ReplaceQuorumRules:
+        return changes.build_change_to_edit_rules(state, default_rule, rules, successors, former)
+
+    return request_change(source, build_change, options)
+
+
 def request_operator_addition(
     source: documents.DomainDocumentLocation,
     name: str,
@@ -215,16 +232,22 @@ def request_host_removal(
 
 
 def request_rotation_rights(source: documents.DomainDocumentLocation, options: RequestOptions) -> Result:
-    """Request the next change that lets every host's coordinator rotate domain keys."""
+    """Let every host's coordinator rotate domain keys. A request file has only the next of the changes."""
     domain = documents.read_domain(source)
     missing = rotation_rights.list_missing_changes(domain)
     if not missing:
         return report_no_change(
             "no host's coordinator lacks a right that can be shared, so there is nothing to request"
         )
-    if len(missing) > 1:
-        print_message(f"this is the first of {len(missing)} changes; repeat the command once it is installed")
-    return write_request(source, domain, missing[0], options)
+    with chdir(Path.cwd()):  # an installation enters the data directory
+        result = write_request(source, domain, missing[0], options)
+    if len(missing) == 1:
+        return result
+    if documents.read_domain(source).hash == domain.hash:
+        remark = Remark(f"this is the first of {len(missing)} changes; repeat the command once it is installed")
+        return msgspec.structs.replace(result, remarks=[*result.remarks, remark])
+    rest = request_rotation_rights(source, options)
+    return msgspec.structs.replace(rest, changed=True, lines=[*result.lines, *rest.lines])
 
 
 def create_request_to_add_module(

@@ -44,7 +44,7 @@ def finish_erasures(data: Path, approval: Approval, output: Path, options: drop.
             with chdir(run.data):
                 runs[directory] = msgspec.structs.replace(run, agreed=drop.announce_drops(run) or drop.Scope())
     if any(run.agreed.domain_keys for run in runs.values()):
-        drop.require_agreement(dialog)
+        drop.require_agreement(approval, dialog)
     output.mkdir(parents=True, exist_ok=True)
     total = Outcome()
     for directory, run in runs.items():

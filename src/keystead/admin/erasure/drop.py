@@ -159,9 +159,9 @@ def _find_scope(domain_keys: Collection[DomainKeyId], erasures: Sequence[Erasure
     return Scope(frozenset(domain_keys), frozenset(doomed))
 
 
-def require_agreement(dialog: Dialog) -> None:
+def require_agreement(approval: Approval, dialog: Dialog) -> None:
     """Raise ForbiddenError unless the operator agrees to what was announced."""
-    if not dialog.confirm(QUESTION):
+    if not (approval.yes or dialog.confirm(QUESTION)):
         raise errors.ForbiddenError(
             "no domain key was dropped, because you did not confirm", "type yes on a terminal, or add --yes"
         )
@@ -346,9 +346,9 @@ def approve_on_host(
     approval: Approval, directory: Path, confirmed: set[bytes], run: Run, domain: DomainDirectory, plan: PlannedDrop
 ) -> change_request.ApprovedRequest | None:
     """Ask once for a series of drops, and sign the next. ``directory`` is where the operator has run the command."""
-    if not (approval.yes or plan.is_agreed or plan.change.key in confirmed):
+    if not (plan.is_agreed or plan.change.key in confirmed):
         try:
-            require_agreement(run.dialog)
+            require_agreement(approval, run.dialog)
         except errors.ForbiddenError:
             if any(is_quorum_for_drop(domain.state, operator.id) for operator in domain.state.operators):
                 raise

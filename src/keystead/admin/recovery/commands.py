@@ -371,6 +371,8 @@ def finish_recovery(data: Path, approved: Path, medium: RecoveryMemberFiles) -> 
     """
     request, domain = files.read_approved_request(approved), read_domain(DomainDocumentLocation(data=data))
     if version := find_installed_version(domain, change_request.CODEC.decode(request.request)):
+        with _open_recovery_member(medium, domain) as member:
+            _check_member_can_recover(member, domain, data, yes=medium.yes)
         earlier = [state for state in list_states(domain) if state.version < version][-1]
         names = list_modules_added_by_recovery(data.resolve(), earlier, request)
         remarks = list(_list_next_steps(data, earlier, names)) if version == domain.state.version else []

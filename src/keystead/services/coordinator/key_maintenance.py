@@ -49,7 +49,7 @@ _REST_AS_MULTIPLE_OF_SWEEP_TIME: Final = 5.0
 """Keeps the uses of keys that are due soon from causing one sweep after another."""
 _MODULE_POLL_SECONDS: Final = 0.1
 _NOT_READY_RETRY_SECONDS: Final = 2.0
-"""A module of 0.11 deletes no key until it has learned the format level, which is sent every second."""
+"""A module that has just started may not know the format level yet, which is sent every second."""
 _MIN_DELAY_AFTER_FAILURE_SECONDS: Final = 10.0
 _MIN_KEY_ID: Final = KeyId("")
 _UNEXPECTED_RESPONSE_MESSAGE: Final = "the module sent an unexpected response"

@@ -38,7 +38,7 @@ def test_only_commands_with_an_output_option_suggest_using_it(tmp_path: Path) ->
     (tmp_path / "taken").touch()
     for write, has_option in ((files.write_new_file, False), (files.write_secret, False), (files.write_output, True)):
         with pytest.raises(OperatorError, match="already") as refused:
-            write(tmp_path / "taken", b"")
+            write(tmp_path / "taken", b"other")
         assert ("--output" in refused.value.next_step) == has_option
 
 

@@ -52,8 +52,9 @@ def test_only_a_terminal_is_shown_colours(capsys: pytest.CaptureFixture[str], mo
     assert "\x1b" not in capsys.readouterr().out
     monkeypatch.setenv("FORCE_COLOR", "1")  # a terminal, as the library that prints takes it
     monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setattr("keystead.host.terminal.is_output_a_terminal", lambda: True)
     print_result(Result(lines=describe_status(report, NOW_MS)))
-    assert "\x1b[31munreachable\x1b[0m" in capsys.readouterr().out
+    assert "\x1b[33minstalling version" in capsys.readouterr().out
 
 
 def test_an_outdated_member_is_reported_even_without_a_pending_installation() -> None:

@@ -8,6 +8,7 @@ from keystead.admin.domain import installation
 from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import QuorumRules, RequestKind, RuleForRequestKind
 from keystead.host.system import HostDisk
+from keystead.output.result import Result
 from keystead.persistence.domain.domain_directory import publish_genesis_document
 from tests.questions import find_repetition
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
@@ -21,7 +22,7 @@ RULES = QuorumRules(
 @pytest.fixture
 def sign_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]):
     """Return a function that runs a request up to its installation, and returns the messages."""
-    monkeypatch.setattr(installation, "install_approved_request", lambda *_, **__: 0)
+    monkeypatch.setattr(installation, "install_approved_request", lambda *_, **__: Result())
     parties = Parties([ADA, BEN], ("module-1", "module-2"), RULES)
     publish_genesis_document(HostDisk(tmp_path / "domain", public=True), parties.genesis)
     (tmp_path / "ada").write_bytes(ADA.key.dump())
@@ -43,13 +44,13 @@ def test_attributes_of_an_unknown_id_are_shown_as_such(sign_change) -> None:
     assert "not added yet" in sign_change("set-attributes", "ab" * 16, "place=frankfurt")
 
 
-def test_a_repeated_request_says_where_the_output_option_belongs(tmp_path, monkeypatch, capsys) -> None:
+def test_another_request_in_the_same_file_says_where_the_output_option_belongs(tmp_path, monkeypatch, capsys) -> None:
     monkeypatch.chdir(tmp_path)
     parties = Parties([ADA, BEN], ("module-1", "module-2"), RULES)
     publish_genesis_document(HostDisk(tmp_path / "domain", public=True), parties.genesis)
     command = ("domain", "request", "--domain-directory", "domain", "--domain", parties.state.domain.hex())
     assert run_cli([*command, "add-domain-key"]) == 0
-    assert run_cli([*command, "add-domain-key"]) != 0
+    assert run_cli([*command, "--expires", "1h", "add-domain-key"]) != 0
     assert "before its subcommand" in capsys.readouterr().err
     assert run_cli([*command, "--output", "second", "add-domain-key"]) == 0
 

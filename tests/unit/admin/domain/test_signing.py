@@ -145,7 +145,7 @@ def test_programs_can_track_a_request_through_json_output(
     assert (written["request"], written["changes"]["kind"]) == ("one.request", "add-domain-key")
     signed = answered("operator", "sign", "--yes", "one.request", "--key", keys / "ada", "-o", "a.sig")
     key = (keys / "ada.pub").read_text().split()[1]
-    assert signed == {"signature": "a.sig", "signer": f"ssh-ed25519 {key}", "changes": None}
+    assert signed == {"signature": "a.sig", "signer": f"ssh-ed25519 {key}", "changes": None, "changed": True}
     waiting = answered("operator", "gather", "one.request", "a.sig", *copied_domain_options)
     assert (waiting["quorum"], waiting["signed_by"], waiting["approved"]) == (False, ["ada"], None)
     assert not (tmp_path / "one.request.approved").exists()

@@ -19,6 +19,7 @@ from keystead.admin.recovery.commands import create_replacements_for_lost_module
 from keystead.core.domain.state import MemberRole, RootSlotKind, compute_module_fingerprint
 from keystead.errors import OperatorError, UsageError
 from keystead.host.service_names import read_hsm_configuration, write_module_list
+from keystead.output.printing import print_result
 from tests.simulators.memory_root_slots import MemorySlotDomain
 from tests.unit.backup.data_directories import RotatedDataDirectory, make_data_directory_with_domain
 from tests.unit.backup.data_directories import data as data  # noqa: PLC0414  # a fixture
@@ -64,7 +65,7 @@ def test_the_request_for_a_module_is_written_to_the_working_directory(
     monkeypatch.setattr(peers.LocalServicesClient, "fetch_module_public_keys", lambda *_: member)
     (tmp_path / "my requests").mkdir()
     monkeypatch.chdir(tmp_path / "my requests")
-    add_module(data, None, shown, RequestOptions.from_arguments(None, "1d", None))
+    print_result(add_module(data, None, shown, RequestOptions.from_arguments(None, "1d", None)))
     (written,) = (tmp_path / "my requests").iterdir()
     assert shlex.split(capsys.readouterr().err.splitlines()[-1])[-3:] == [str(written), "--key", "FILE"]
 

@@ -10,7 +10,6 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from msgspec.structs import replace
 
-from keystead.core.objects.access import SKIPS_DENIED_OBJECTS
 from keystead.core.objects.buckets import decrypt_bucket_record
 from keystead.core.objects.data_keys import StoredDataKey
 from keystead.core.objects.documents import encode_document
@@ -635,7 +634,7 @@ def test_a_storage_service_that_skips_denied_objects_learns_their_positions(serv
     deleter = service.create_user("deleter", make_policy("s3:DeleteObject", "arn:aws:s3:::bucket/a/*"))
     request = ("POST", "/bucket?delete=", deleter)
     listed = (("b", ""), ("a/1", ""), ("a/1", "7"), ("b", ""))
-    assert service.expect_allowed(*request, deleted=listed, body=SKIPS_DENIED_OBJECTS).content == "0 2 3"
-    assert service.expect_denied(*request, deleted=listed[2:], body=SKIPS_DENIED_OBJECTS) == "AccessDenied"
+    assert service.expect_allowed(*request, deleted=listed).content == "0 2 3"
+    assert service.expect_denied(*request, deleted=listed[2:]) == "AccessDenied"
     single = ("DELETE", "/bucket/b", deleter)
-    assert service.expect_denied(*single, deleted=listed, body=SKIPS_DENIED_OBJECTS) == "AccessDenied"
+    assert service.expect_denied(*single, deleted=listed) == "AccessDenied"

@@ -90,7 +90,7 @@ def _follow_erasures(
             if call.agreed is None:
                 call.agreed = result.announced or drop.Scope()
                 if result.announced:
-                    drop.require_agreement(dialog)
+                    drop.require_agreement(approval, dialog)
                     continue
             domain = _append_token(domain, result) or fetch_domain()
             call.approved = None

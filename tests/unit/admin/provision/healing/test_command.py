@@ -1,5 +1,6 @@
 """The operator's computer signs only fresh renewals, whatever a host answers."""
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import MagicMock
 
@@ -72,6 +73,17 @@ def test_a_member_that_the_host_leaves_out_is_an_obstacle(host):
     plan, outcome = host.heal()
     assert left_out in plan.obstacle[0]
     assert (bool(outcome.renewed), outcome.healed) == (True, False)
+
+
+def test_the_question_comes_before_the_host_prepares_anything(host, monkeypatch, tmp_path):
+    host.members.pop()
+    host.advance = MagicMock(wraps=host.advance)
+    monkeypatch.setattr(command, "_open_host", lambda *_: nullcontext(host))
+    status = SimpleNamespace(number=0, domain=host.domain.state.domain)
+    monkeypatch.setattr(command.rotation, "exchange_with_coordinator", lambda *_: status)
+    with pytest.raises(ForbiddenError, match="Rotate anyway"):
+        command.begin_rotation(tmp_path, Approval(keys=(host.key,)), yes=False)
+    assert [call.args[0].may_prepare for call in host.advance.call_args_list] == [False]
 
 
 def test_a_host_gets_one_signature_for_each_member(host):
