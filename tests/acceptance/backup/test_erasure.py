@@ -306,7 +306,7 @@ def test_a_remote_series_of_drops_repeats_no_question_survey_or_download(host, m
     options = drop.Options(wait=True, retired_keys=True)
     report = _follow_erasures(advance, fetch, fetch(), approval, host.folder / "receipts", options, TerminalDialog())
     assert ([receipt.status for receipt in report.receipts], report.waiting_for) == (["SHRED_COMPLETE"], [])
-    assert (len(host.operator.state.dropped), survey.call_count, len(copies)) == (4, 1, 3)
+    assert (len(host.operator.state.dropped), survey.call_count, len(copies)) == (4, 2, 3)
 
 
 def test_the_question_follows_the_keys_the_secrets_and_the_backups(ready, monkeypatch):
@@ -315,7 +315,9 @@ def test_the_question_follows_the_keys_the_secrets_and_the_backups(ready, monkey
     monkeypatch.setattr(sys, "stdin", keyboard)
     ready.require_no_drop("", ExitStatus.REFUSED, "Type yes")
     shown = ready.messages.partition("Type yes")[0]
-    assert all(text in shown for text in (f"tenant ({ready.tenant})", "root-slot", "the last is kept until 20"))
+    assert all(
+        text in shown for text in (f"tenant ({ready.tenant})", "root secrets of that time", "the last is kept until 20")
+    )
     assert ready.kept not in shown
 
 

@@ -156,28 +156,29 @@ def gather_signatures(
 
 def generate_key(file: Path, comment: str) -> Result:
     """Generate an operator key pair, and write it in OpenSSH format. The key of an earlier run is kept."""
-    earlier = _find_generated_key(file, comment)
+    earlier = _find_generated_key(file)
     key = earlier or OperatorKey.generate(SystemRandomness(), comment)
     if earlier is None:
         files.write_secret(file, key.dump())
-    public = f"{key.openssh_public_key}\n".encode()
-    has_new_public_file = files.write_output(files.append_suffix(file, ".pub"), public, "choose another file")
+    public = f"{key.public_key.to_line()} {comment}".rstrip()  # a loaded key has no comment
+    has_new_public_file = files.write_output(
+        files.append_suffix(file, ".pub"), f"{public}\n".encode(), "choose another file"
+    )
     fingerprint = compute_document_fingerprint(key.public_key.to_wire())
     verdict = f"{file} already exists, so no new key was created" if earlier else f"created {file} and {file}.pub"
     return Result(
-        report={"key": str(file), "public": key.openssh_public_key, "fingerprint": fingerprint},
+        report={"key": str(file), "public": public, "fingerprint": fingerprint},
         changed=earlier is None or has_new_public_file,
         headlines=[Remark(f"{verdict}; its fingerprint is {fingerprint}")],
     )
 
 
-def _find_generated_key(file: Path, comment: str) -> OperatorKey | None:
-    """Return the key in a file that only this user can read, if it has this comment."""
+def _find_generated_key(file: Path) -> OperatorKey | None:
+    """Return the key in a file that only this user can read."""
     with suppress(OSError, OperatorError):
         status = file.lstat()
         if (status.st_uid, status.st_mode) == (os.geteuid(), stat.S_IFREG | PRIVATE_FILE_MODE):
-            key = signing.load_key(file)
-            return key if key.openssh_public_key.split(maxsplit=2)[2:] in ([comment], comment.split()) else None
+            return signing.load_key(file)
     return None
 
 

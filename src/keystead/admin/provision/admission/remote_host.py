@@ -10,7 +10,7 @@ from keystead.admin.provision.admission import steps
 from keystead.admin.provision.admission.host_keys import HostKeys
 from keystead.admin.provision.admission.ssh import Ssh
 from keystead.admin.provision.setup.production_host import is_valid_host_or_operator_name
-from keystead.core.protocols.coordination import RotationStatus, RotationStatusWithCodes, SignedRotationCommand
+from keystead.core.protocols.coordination import RotationStatus, SignedRotationCommand
 from keystead.errors import NotFoundError, OperatorError, UsageError
 from keystead.host.config.production import LINK_PORT
 
@@ -67,7 +67,7 @@ class RemoteHost(msgspec.Struct, frozen=True):
 
     def rotate(self, order: SignedRotationCommand | None) -> RotationStatus:
         """Send a rotation command, if there is one, and return the status of the rotation."""
-        status: RotationStatus = self.call(steps.ControlRotation(order), RotationStatus | RotationStatusWithCodes)
+        status: RotationStatus = self.call(steps.ControlRotation(order), RotationStatus)
         return status
 
     def find_keys(self) -> HostKeys | None:
