@@ -160,7 +160,7 @@ def generate_key(file: Path, comment: str) -> Result:
     key = earlier or OperatorKey.generate(SystemRandomness(), comment)
     if earlier is None:
         files.write_secret(file, key.dump())
-    public = f"{key.public_key.to_line()} {comment}".rstrip()  # a loaded key has no comment
+    public = key.public_key.to_line(comment)  # a loaded key has no comment
     has_new_public_file = files.write_output(
         files.append_suffix(file, ".pub"), f"{public}\n".encode(), "choose another file"
     )
