@@ -68,8 +68,7 @@ class TlsServerProtocol(sslproto.SSLProtocol):
         try:
             await asyncio.get_running_loop().connect_accepted_socket(lambda: self, connection)
             await asyncio.wait([self._completed])
-            error = self._completed.exception()
-            return error and error.with_traceback(None)
+            return self._completed.exception()
         except BaseException:
             self._completed.cancel()
             self._abort_handshake()
@@ -103,6 +102,10 @@ class TlsServerProtocol(sslproto.SSLProtocol):
         super()._do_handshake()  # type: ignore[misc]
         if has_data and not self._completed.done():
             self._memory.resize(_HANDSHAKE_BYTES + 2 * self.max_size)
+
+    def _wakeup_waiter(self, exc: BaseException | None = None) -> None:
+        # The future would store the traceback, whose frames refer to this object: only a collection frees such a cycle.
+        super()._wakeup_waiter(exc and exc.with_traceback(None))
 
     def _do_read__copied(self) -> None:
         """Deliver what has arrived. The base class reads until a read fails, which slows every request."""

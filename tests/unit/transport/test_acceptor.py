@@ -1,10 +1,12 @@
 """Accepting connections with few file descriptors or none, on asyncio's event loop and on uvloop."""
 
 import asyncio
+import gc
 import os
 import resource
 import socket
 import ssl
+import weakref
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
@@ -211,3 +213,25 @@ def test_a_handshake_that_is_cancelled_at_any_moment_leaves_nothing_open(run, it
             assert decrypted.is_closing()
 
     run(main())
+
+
+@pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01", b"GET / HTTP/1.1\r\n\r\n"])
+def test_a_failed_handshake_frees_its_memory_without_a_collection(run, sent):
+    async def main():
+        server, client = socket.socketpair()
+        with client:
+            client.sendall(sent)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        protocol = TlsServerProtocol(asyncio.Protocol(), context, None, 4096, MemoryBudget(stranger_bytes=1 << 20))
+        remains = weakref.ref(protocol)
+        assert isinstance(await protocol.accept(server), OSError)
+        del protocol
+        for _ in range(ACCEPT_LOOP_ITERATIONS):
+            await asyncio.sleep(0)
+        assert remains() is None
+
+    gc.disable()
+    try:
+        run(main())
+    finally:
+        gc.enable()
