@@ -136,6 +136,8 @@ class VerifiedKeyRecord(msgspec.Struct, frozen=True, gc=False):
     """The supplied key tokens, by version."""
     attachments: Mapping[str, bytes]
     """The supplied attachments, by kind."""
+    state_digest: bytes = b""
+    """A digest of the metadata that no use or rewrap changes; empty if it was not computed."""
 
     def __hash__(self) -> int:
         return hash(self.sealed)
@@ -143,7 +145,7 @@ class VerifiedKeyRecord(msgspec.Struct, frozen=True, gc=False):
     @property
     def memory_bytes(self) -> int:
         """An upper estimate. Decoded metadata takes several times the space of its encoding."""
-        return 400 + 6 * len(self.sealed) + _estimate_parts_bytes(self.tokens, self.attachments)
+        return 480 + 6 * len(self.sealed) + _estimate_parts_bytes(self.tokens, self.attachments)
 
     def get_token(self, version: int) -> bytes:
         """Return the key token of a version.

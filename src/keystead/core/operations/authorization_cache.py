@@ -1,8 +1,10 @@
 """A cache of allowed requests.
 
 A decision depends on the authorization request and on the condition keys that policies read, such as the encryption
-context or the source IP address. A request that is equal in all of these is allowed without evaluation. The key's
-sealed metadata is part of the cache key, so an entry does not apply once the policy, grants or state change.
+context or the source IP address. A request that is equal in all of these is allowed without evaluation. A digest of
+the key's metadata is part of the cache key, so an entry does not apply once the policy, grants or state change.
+
+That digest omits the last use. A policy reads it only through a condition key, whose value is compared like any other.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
@@ -94,11 +96,11 @@ class _ConditionKeyDependencies:
 
 
 def _build_cache_key(authorization: AuthorizationRequest) -> Hashable:
-    """Return the request with each key record reduced to its sealed metadata and the names of its supplied parts.
+    """Return the request with each key record reduced to its state and the names of its supplied parts.
 
     The parts were verified against their digests in the metadata. An entry must not keep an evicted record alive.
     """
-    keys = tuple([(key.sealed, *key.tokens, *key.attachments) for key in authorization.keys])
+    keys = tuple([(key.state_digest or key.sealed, *key.tokens, *key.attachments) for key in authorization.keys])
     return replace(authorization, keys=keys)
 
 

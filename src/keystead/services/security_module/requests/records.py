@@ -170,6 +170,7 @@ class DecryptedKeyRecordCache:
         if found is not None and found.tokens == record.tokens and found.attachments == record.attachments:
             return found
         opened = self._vault.open_record(record)
+        opened = replace(opened, state_digest=_compute_state_digest(opened.metadata))
         return self._opened.put(record.head, opened, opened.memory_bytes)
 
     def open_without_caching(self, record: KeyRecord) -> VerifiedKeyRecord:

@@ -12,6 +12,7 @@ from keystead.core.domain.change_request import DamagedKey, DiscardDamagedKeys
 from keystead.core.keys.receipt import RECEIPT_REQUEST_NAMESPACE
 from keystead.core.keys.record import KeyRecord
 from keystead.core.metrics import TAMPER_ALARM_AGE_METRIC
+from keystead.core.operations.authorizer import PolicyAuthorizer
 from keystead.core.protocols.coordination import DomainStatus, ModuleStatus
 from keystead.core.protocols.module_session import messages
 from keystead.core.protocols.module_session.messages import ErrorResponse
@@ -306,3 +307,35 @@ def test_an_announced_record_evicts_nothing_from_the_cache() -> None:
     before = dict(module.executor.cache_sizes_in_bytes)
     owner.front_end.announce_written_metadata(owner.record.head)
     assert module.executor.cache_sizes_in_bytes == before
+
+
+def test_a_decision_survives_the_write_of_a_last_use_unless_a_policy_reads_that_date(monkeypatch):
+    domain = ModuleDomain(2).install_domain_key()
+    front_end = FrontEnd(domain)
+    recently_used = {"NumericLessThan": {"kms:TrailingDaysWithoutKeyUsage": "30"}}
+    statements = [
+        {"Effect": "Allow", "Principal": "*", "Action": "kms:*", "Resource": "*"},
+        {"Effect": "Deny", "Principal": "*", "Action": "kms:DisableKey", "Resource": "*", "Condition": recently_used},
+    ]
+    key = front_end.create(Policy=json.dumps({"Version": "2012-10-17", "Statement": statements}))
+    records, evaluated, authorize = front_end.records, [], PolicyAuthorizer.authorize
+
+    def note_evaluation(self, context, access):
+        evaluated.append(access.action)
+        return authorize(self, context, access)
+
+    def send(action, **members):
+        return front_end.submit_one(action, json.dumps({"KeyId": key} | members).encode(), front_end.records[key]).code
+
+    domain.clock.time += 40 * DAY_MS
+    front_end = FrontEnd(domain)  # the session has expired
+    front_end.records = records
+    unused = records[key]
+    assert send("DisableKey") == ""
+    records[key] = unused  # the change was not stored, but the module has cached its decision
+    monkeypatch.setattr(PolicyAuthorizer, "authorize", note_evaluation)
+    assert send("Encrypt", Plaintext="eA==") == ""
+    assert records[key] != unused
+    assert send("Encrypt", Plaintext="eA==") == ""
+    assert evaluated == ["kms:Encrypt"]
+    assert send("DisableKey") == "AccessDeniedException"
