@@ -82,7 +82,9 @@ def _fill_index(service: Service, key_arns: Sequence[str]) -> list[Figure]:
         database.execute("PRAGMA wal_checkpoint")
         sizes = dict(database.execute("SELECT name, pgsize FROM dbstat WHERE aggregate = TRUE"))
         (counters,) = database.execute("SELECT count(*) FROM counters").fetchone()
-    event_bytes = sum(sizes[name] for name in ("uses", "uses_by_number", "attributes")) / _INDEXED_EVENT_COUNT
+    event_bytes = (
+        sum(sizes[name] for name in ("uses", "uses_by_number", "terms_data", "terms_idx")) / _INDEXED_EVENT_COUNT
+    )
     return [
         Figure(name="index size of an event", value=event_bytes, unit="bytes"),
         Figure(name="size of a counter", value=sizes["counters"] / counters, unit="bytes"),

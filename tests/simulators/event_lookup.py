@@ -57,6 +57,8 @@ class EventLookupHost:
         self.tamper_with_counts: Callable[[AuditTrailCounts], AuditTrailCounts] = lambda counts: counts
         self.reports: list[tuple[str, dict[str, Any]]] = []
         self.refused: list[str] = []
+        self.upgrades_index = True
+        """Whether the event reader upgrades a batch of its index before each query."""
         self.start_reader()
 
     def make_front_ends(self) -> list[FrontEnd]:
@@ -147,6 +149,8 @@ class EventLookupHost:
         admitted, executed = self.authorize_event_request(account, action, **members)
         for address in self.reader.add_new_modules():
             await self.reader.catch_up(address)
+        if self.upgrades_index:
+            self.reader.upgrade_index()
         stage = self.lookup if action == LOOKUP_EVENTS_OPERATION else self.counting
         outcome = (await stage.complete(admitted, executed)).outcome
         assert not outcome.code, outcome.code

@@ -25,7 +25,7 @@ class ArchivableTrail(Protocol):
 
     @property
     def format_level(self) -> int:
-        """The format level that archivers are told."""
+        """The format level that event readers are told."""
 
     @property
     def last_finished_file_number(self) -> int:

@@ -61,7 +61,7 @@ class HashChainHeadRequest(msgspec.Struct, frozen=True, array_like=True, tag=5):
 
 
 class FormatLevelRequest(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """Request for the format level, which only archivers of 0.11 send. The response is FormatLevelResponse."""
+    """Request for the format level, which event readers send. The response is FormatLevelResponse."""
 
 
 class FormatLevelResponse(msgspec.Struct, frozen=True, array_like=True, tag=7):

@@ -2,17 +2,17 @@
 
 The index is a SQLite file that one process owns. It only holds copies of audit records, so it can be deleted and
 rebuilt from the audit trails. It is therefore not synced, and is recreated if it is damaged or has an unknown format.
-An index of version 1 is upgraded instead, because it may have events whose audit files exist only in an archive.
+An older index is upgraded instead, because it may have events whose audit files exist only in an archive.
 """
 
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from functools import lru_cache
+from contextlib import suppress
 from itertools import pairwise
 from os import statvfs
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -25,20 +25,19 @@ from keystead.core.audit.blocks import (
     compute_account_digest,
 )
 from keystead.core.audit.event_counts import CounterKey, count_records
-from keystead.core.audit.lookup import list_lookup_attributes
-from keystead.core.audit.reading import iter_entries
 from keystead.core.journal import compute_next_batch_length
 from keystead.core.ports import LogDiskUsage
 from keystead.core.protocols.event_counts import CountQuery
 from keystead.core.protocols.proof import decode_caller_claims
-from keystead.core.request_ids import derive_event_id
 from keystead.identifiers import ModuleId
+from keystead.persistence.events import attribute_index
+from keystead.persistence.events.attribute_index import hash_attributes
 from keystead.persistence.events.event_counters import COUNTER_SCHEMA, EventTotals, read_totals, update_counters
+from keystead.persistence.events.grouped_commits import GroupedCommits
 from keystead.persistence.events.repeats import REPEATS_SCHEMA, forget_repeats, note_repeats
 from keystead.primitives import presence
-from keystead.primitives.digest import sha256
 
-_SCHEMA_VERSION: Final = 2
+_SCHEMA_VERSIONS: Final = (2, attribute_index.SCHEMA_VERSION_WITH_TERMS)
 _SCHEMA_V1: Final = """
     PRAGMA user_version = 1;
     CREATE TABLE trails (
@@ -82,6 +81,7 @@ _TABLES_BY_ACCOUNT: Final = (
 _MIN_CLOCK_STEP_MS: Final = 60_000
 _CORRUPTION_ERRORS: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 _BATCH_ROWS: Final = 1_000
+_CONVERTED_ROWS: Final = 250
 _KEPT_WAL_BYTES: Final = 4 * 1024 * 1024
 _MAX_INTEGER: Final = 2**53 - 1
 
@@ -94,6 +94,17 @@ class TrailPosition(msgspec.Struct, frozen=True):
     """Offset of the end of the last complete block in this audit file."""
     digest: bytes
     """The digest of that block; at the start of a file, the last digest of the previous file."""
+
+
+class _StoredGroup(NamedTuple):
+    number: int
+    account: int
+    trail: int
+    module: ModuleId
+    before: int
+    uncounted: int
+    time: int
+    content: bytes
 
 
 class EventIndex:
@@ -111,6 +122,7 @@ class EventIndex:
             if getattr(error, "sqlite_errorname", "") == "SQLITE_FULL":  # an upgrade can succeed later
                 raise
             self._database = self._recreate_file()
+        self._commits = GroupedCommits(self._database)
 
     def _open_file(self) -> sqlite3.Connection:
         database = sqlite3.connect(self._file, isolation_level=None)
@@ -121,12 +133,13 @@ class EventIndex:
         database.execute("PRAGMA synchronous = NORMAL")
         if database.execute("PRAGMA user_version").fetchone() == (1,):
             database.executescript(_UPGRADE_TO_VERSION_2)
-        if database.execute("PRAGMA user_version").fetchone() != (_SCHEMA_VERSION,):
+        if database.execute("PRAGMA user_version").fetchone()[0] not in _SCHEMA_VERSIONS:
             database.close()
             raise sqlite3.DatabaseError("the event index has an unsupported schema version")
         database.execute(_ACCESS_KEY_COVERAGE_SCHEMA)
         database.execute(_CLOCK_STEP_SCHEMA)
         database.execute(REPEATS_SCHEMA)
+        database.execute(attribute_index.CONVERSION_SCHEMA)
         return database
 
     def _recreate_file(self) -> sqlite3.Connection:
@@ -143,9 +156,19 @@ class EventIndex:
         if error.sqlite_errorname.startswith(_CORRUPTION_ERRORS):
             self._database.close()
             self._database = self._recreate_file()
+            self._commits = GroupedCommits(self._database)
+
+    def commit_if_due(self) -> None:
+        """Call this once a second to have changes committed in groups.
+
+        Any error can then undo earlier changes too, which shows in ``get_position``.
+        """
+        self._commits.tick()
 
     def close(self) -> None:
-        """Close the file."""
+        """Commit, and close the file."""
+        with suppress(sqlite3.Error):  # those events are indexed again
+            self._commits.commit()
         self._database.close()
 
     def list_modules(self, account: str) -> set[ModuleId]:
@@ -184,8 +207,7 @@ class EventIndex:
 
     def mark_up_to_date(self, module: ModuleId, now: int) -> None:
         """Note that all records of a module are indexed. This also notices a corrected clock while it is idle."""
-        with self._database:
-            self._database.execute("BEGIN")
+        with self._commits.change():
             trail, since, until = self._get_trail(module)
             self._close_clock_steps(trail, now)
             if until - now > _MIN_CLOCK_STEP_MS:
@@ -235,8 +257,7 @@ class EventIndex:
 
     def restart_indexing_for_module(self, module: ModuleId, position: TrailPosition) -> None:
         """Delete a module's indexed events, and restart indexing at this position."""
-        with self._database:
-            self._database.execute("BEGIN")
+        with self._commits.change():
             for table in _TABLES_BY_ACCOUNT:
                 self._database.execute(
                     f"DELETE FROM {table} WHERE account IN "  # noqa: S608 - a constant
@@ -252,6 +273,7 @@ class EventIndex:
                 "part = excluded.part, end = excluded.end, digest = excluded.digest, since = 0, until = 0",
                 (module, position.part, position.end, position.digest),
             )
+            attribute_index.free_terms_if_no_group_is_left(self._database)
 
     def add(
         self,
@@ -266,8 +288,8 @@ class EventIndex:
         ``added`` contains encoded AuditRecordsForAccount. ``has_earlier`` means that the trail has earlier audit files
         than the one being indexed.
         """
-        with self._database:
-            self._database.execute("BEGIN")
+        previous = self.get_position(module)
+        with self._commits.change():
             trail, since, until = self._get_trail(module)
             if has_earlier and not until and not since:
                 since = _MAX_INTEGER  # until the first record is indexed
@@ -281,16 +303,15 @@ class EventIndex:
                 since = min(since, until)
                 account, before = self._get_or_create_account_id(trail, uses.account), uses.before.uses
                 self._extend_access_key_coverage(account, uses, until)
-                event_ids = _hash_event_ids(uses)
-                counted[account].update(count_records(note_repeats(self._database, account, uses, event_ids)))
-                self._database.execute(
+                attributes = hash_attributes(module, account, uses)
+                unrepeated = note_repeats(self._database, account, uses, attributes.event_ids)
+                counted[account].update(count_records(unrepeated))
+                inserted = self._database.execute(
                     "INSERT INTO uses (account, before, last, time, content) VALUES (?, ?, ?, ?, ?)",
                     (account, before, uses.last_sequence_number, until, encoded),
                 )
-                self._database.executemany(
-                    "INSERT INTO attributes VALUES (?, ?, ?)",
-                    [(account, number, before) for number in {*event_ids, *_hash_shared_attributes(module, uses)}],
-                )
+                attribute_index.add_attributes(self._database, inserted.lastrowid or 0, attributes)
+                self._commits.count_record(encoded)
             for account, changes in counted.items():
                 update_counters(self._database, account, changes)
             self._close_clock_steps(trail, until)
@@ -298,6 +319,8 @@ class EventIndex:
                 "UPDATE trails SET part = ?, end = ?, digest = ?, since = ?, until = ? WHERE id = ?",
                 (position.part, position.end, position.digest, since, until, trail),
             )
+        if previous is not None and previous.part != position.part:
+            self._commits.commit()  # the module may soon delete the previous file
 
     def _get_trail(self, module: ModuleId) -> tuple[int, int, int]:
         """Return the row ID of an audit trail, and the start and end times of its indexed events."""
@@ -386,16 +409,13 @@ class EventIndex:
         ``value``, if those are given.
         """
         known = self._find_account_id(module, account)
-        columns = "SELECT time, content FROM uses"
+        if known is None:
+            return
         if attribute:
-            yield from self._database.execute(
-                f"{columns} JOIN attributes USING (account, before) "
-                "WHERE account = ? AND attribute = ? AND before < ? ORDER BY before DESC",
-                (known, _hash_attribute(attribute, value), last),
-            )
+            yield from attribute_index.find_by_attribute(self._database, known, last, attribute, value)
         else:
             yield from self._database.execute(
-                f"{columns} WHERE account = ? AND before < ? ORDER BY before DESC", (known, last)
+                "SELECT time, content FROM uses WHERE account = ? AND before < ? ORDER BY before DESC", (known, last)
             )
 
     def count_events(self, module: ModuleId, query: CountQuery, modules: int) -> EventTotals:
@@ -409,7 +429,43 @@ class EventIndex:
         ).fetchone()
         return totals if newest_uncounted is None else replace(totals, since=max(totals.since, newest_uncounted[0] + 1))
 
-    def backfill_event_counters(self) -> bool:
+    def upgrade(self, format_level: int) -> bool:
+        """Bring one batch of an older index up to date, as far as the level allows; return False if none was left."""
+        if self._backfill_event_counters():
+            return True
+        if format_level >= attribute_index.MIN_FORMAT_LEVEL_FOR_TERMS and not self.has_newest_layout():
+            self._convert_attributes()
+            return True
+        with self._commits.change():
+            return attribute_index.delete_converted_hashes(self._database)
+
+    def has_newest_layout(self) -> bool:
+        """Return whether a higher format level would change nothing."""
+        return attribute_index.is_converted(self._database)
+
+    def _convert_attributes(self) -> None:
+        rows = self._read_batch_after(attribute_index.read_last_converted_row(self._database), _CONVERTED_ROWS)
+        groups = [
+            (row.number, hash_attributes(row.module, row.account, ACCOUNT_RECORDS_CODEC.decode(row.content)))
+            for row in rows
+        ]
+        is_last = not rows or self._database.execute("SELECT max(id) FROM uses").fetchone() == (rows[-1].number,)
+        with self._commits.change():
+            attribute_index.convert_groups(self._database, groups, is_last=is_last)
+
+    def _read_batch_after(self, number: int, limit: int) -> list[_StoredGroup]:
+        sizes = self._database.execute(
+            "SELECT length(content) FROM uses WHERE id > ? ORDER BY id LIMIT ?", (number, limit)
+        ).fetchall()
+        rows = self._database.execute(
+            "SELECT uses.id, accounts.id, trails.id, module, before, uncounted, time, content FROM uses "
+            "CROSS JOIN accounts ON accounts.id = uses.account CROSS JOIN trails ON trails.id = trail "
+            "WHERE uses.id > ? ORDER BY uses.id LIMIT ?",
+            (number, compute_next_batch_length(size for (size,) in sizes)),
+        )
+        return [_StoredGroup(*row) for row in rows]
+
+    def _backfill_event_counters(self) -> bool:
         """Update the event counters with one batch of audit records that have not been counted yet.
 
         Such records were indexed under schema version 1, which had no counters. Returns False if none were left.
@@ -422,20 +478,16 @@ class EventIndex:
             return False
         account, module, uncounted = found
         rows = self._database.execute(
-            "SELECT before, content FROM uses WHERE account = ? AND before < ? ORDER BY before DESC LIMIT ?",
+            "SELECT before, id, content FROM uses WHERE account = ? AND before < ? ORDER BY before DESC LIMIT ?",
             (account, uncounted, _BATCH_ROWS),
         ).fetchall()
-        with self._database:
-            self._database.execute("BEGIN")
+        with self._commits.change():
             changes = Counter[CounterKey]()
-            for before, content in rows:
+            for _, number, content in rows:
                 uses = ACCOUNT_RECORDS_CODEC.decode(content)
                 changes.update(count_records(uses))
                 if any(use.code for use in uses.uses):  # version 1 did not index the attribute HasError
-                    self._database.executemany(
-                        "INSERT OR IGNORE INTO attributes VALUES (?, ?, ?)",
-                        [(account, number, before) for number in _hash_attributes(module, uses)],
-                    )
+                    attribute_index.add_attributes(self._database, number, hash_attributes(module, account, uses))
             update_counters(self._database, account, changes)
             self._database.execute(
                 "UPDATE accounts SET uncounted = ? WHERE id = ?", (rows[-1][0] if rows else 0, account)
@@ -459,31 +511,21 @@ class EventIndex:
 
     def remove_oldest(self, now: int = _MAX_INTEGER, has_expired: Callable[[int], bool] = lambda _: True) -> None:
         """Delete one batch of the oldest records, up to the first whose time has not expired."""
-        sizes = self._database.execute(
-            "SELECT length(content) FROM uses ORDER BY id LIMIT ?", (_BATCH_ROWS,)
-        ).fetchall()
-        rows = self._database.execute(
-            "SELECT uses.id, accounts.id, trails.id, module, before, uncounted, time, content FROM uses "
-            "JOIN accounts ON accounts.id = uses.account JOIN trails ON trails.id = trail "
-            "ORDER BY uses.id LIMIT ?",
-            (compute_next_batch_length(size for (size,) in sizes),),
-        ).fetchall()
-        with self._database:
-            self._database.execute("BEGIN")
+        rows = self._read_batch_after(0, _BATCH_ROWS)
+        with self._commits.change():
             counted = defaultdict[int, Counter[CounterKey]](Counter)
             for number, account, trail, module, before, uncounted, time, content in rows:
                 if time <= now and not has_expired(time):
                     break
                 uses = ACCOUNT_RECORDS_CODEC.decode(content)
-                self._database.executemany(
-                    "DELETE FROM attributes WHERE account = ? AND attribute = ? AND before = ?",
-                    [(account, attribute_hash, before) for attribute_hash in _hash_attributes(module, uses)],
-                )
+                attribute_index.remove_attributes(self._database, number, hash_attributes(module, account, uses))
+                self._commits.count_record(content)
                 self._database.execute("DELETE FROM uses WHERE id = ?", (number,))
                 if time - now <= _MIN_CLOCK_STEP_MS:  # otherwise a clock step says since when events are complete
                     self._database.execute("UPDATE trails SET since = max(since, ?) WHERE id = ?", (time + 1, trail))
                 if before >= uncounted:
                     counted[account].subtract(count_records(forget_repeats(self._database, account, uses)))
+            attribute_index.free_terms_if_no_group_is_left(self._database)
             self._database.execute(
                 "DELETE FROM clock_steps WHERE time < "
                 "(SELECT since FROM trails JOIN accounts ON trails.id = trail WHERE accounts.id = clock_steps.account) "
@@ -492,26 +534,3 @@ class EventIndex:
             )
             for account, changes in counted.items():
                 update_counters(self._database, account, changes)
-
-
-def _hash_attributes(module: ModuleId, uses: AuditRecordsForAccount) -> set[int]:
-    return {*_hash_event_ids(uses), *_hash_shared_attributes(module, uses)}
-
-
-def _hash_event_ids(uses: AuditRecordsForAccount) -> list[int]:
-    return [_hash_attribute("EventId", derive_event_id(use.id)) for use in uses.uses]
-
-
-def _hash_shared_attributes(module: ModuleId, uses: AuditRecordsForAccount) -> set[int]:
-    # Many requests in a batch differ only in their IDs, so the other attributes are computed once for all of them.
-    different = tuple({(use.claims_index, use.keys, use.code): use for use in uses.uses}.values())
-    found = {
-        pair for entry in iter_entries(module, replace(uses, uses=different)) for pair in list_lookup_attributes(entry)
-    }
-    return {_hash_attribute(*pair) for pair in found}
-
-
-@lru_cache(4096)
-def _hash_attribute(attribute: str, value: str) -> int:
-    """Return the hash under which an attribute is indexed. Hashes can collide, so readers must compare the values."""
-    return int.from_bytes(sha256(f"{attribute}={value}".encode())[:7], "big")

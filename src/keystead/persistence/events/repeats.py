@@ -7,23 +7,15 @@ import sqlite3
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from keystead.core.audit.blocks import ACCOUNT_RECORDS_CODEC, AuditRecordsForAccount
 from keystead.core.audit.event_counts import is_change
+from keystead.persistence.events.attribute_index import find_by_event_ids
 
 # Version 0.11 ignores this table, whereas a new schema version would make it delete the index after a downgrade.
 REPEATS_SCHEMA: Final = """
     CREATE TABLE IF NOT EXISTS repeats (account INTEGER, number INTEGER, PRIMARY KEY (account, number)) WITHOUT ROWID
-"""
-_SELECT_GROUPS_WITH_EVENT_IDS: Final = """
-    SELECT account, content FROM uses WHERE (account, before) IN (
-        SELECT attributes.account, before FROM trails
-        CROSS JOIN accounts ON accounts.trail = trails.id AND accounts.account = ?
-        CROSS JOIN json_each(?) AS event_id
-        CROSS JOIN attributes ON attributes.account = accounts.id AND attribute = event_id.value
-    )
 """
 
 
@@ -59,8 +51,7 @@ def _list_counted_outcomes(
     database: sqlite3.Connection, account_name: str, event_id_hashes: Sequence[int]
 ) -> Iterator[tuple[bytes, str]]:
     """Yield the request ID and error code of each counted record in the groups that have one of these events."""
-    hashes = msgspec.json.encode(event_id_hashes).decode()
-    for account, content in database.execute(_SELECT_GROUPS_WITH_EVENT_IDS, (account_name, hashes)).fetchall():
+    for account, content in find_by_event_ids(database, account_name, event_id_hashes):
         counted = _omit_repeats(database, account, ACCOUNT_RECORDS_CODEC.decode(content))
         yield from ((use.id, use.code) for use in counted.uses)
 

@@ -6,6 +6,8 @@ from typing import Final, TypeAlias
 
 from keystead.core.audit.accounts import AccountHashChainTracker
 from keystead.core.audit.archiving import (
+    FormatLevelRequest,
+    FormatLevelResponse,
     HashChainHeadRequest,
     HashChainHeadResponse,
     LiveAuditFileChunk,
@@ -42,6 +44,9 @@ class TrailFollower:
         self._report = report
         self._read_lock = asyncio.Lock()
         self._position = _INITIAL_POSITION
+        self._saved_position = _INITIAL_POSITION
+        """What the index has, unless it has lost changes."""
+        self._has_caught_up = False
         self._incomplete_block = b""
         """The bytes after the position that do not form a complete block yet."""
         self._is_indexed = True
@@ -52,6 +57,15 @@ class TrailFollower:
         """The module that owns the audit trail; None until it has responded."""
         self.complete_until_ms = 0
         """The Unix time at which the index last had everything that the module had written."""
+        self.format_level = 0
+        """What the module has reported. Not every host has the file with the level."""
+
+    def is_index_complete(self) -> bool:
+        """Return whether the index has all events up to ``complete_until_ms``; raises sqlite3.Error."""
+        return self._has_caught_up and not self._has_index_lost_changes()
+
+    def _has_index_lost_changes(self) -> bool:
+        return self.module is not None and self._index.get_position(self.module) != self._saved_position
 
     async def fetch_signed_end_of_audit_trail(self, account: str) -> bytes:
         """Return the security module's signed statement of where an account's audit trail currently ends.
@@ -71,10 +85,13 @@ class TrailFollower:
             while await self._read_chunk():
                 pass
             if self.module is not None:
-                self._is_indexed = False
                 self._index.mark_up_to_date(self.module, self._clock.now())
-                self._is_indexed = True
-            self.complete_until_ms = now
+            self.complete_until_ms, self._has_caught_up = now, True
+            if not self._index.has_newest_layout():
+                response = await query_audit_trail(
+                    self._network, self._address, FormatLevelRequest(), FormatLevelResponse
+                )
+                self.format_level = response.level
 
     async def _read_chunk(self) -> bool:
         """Read the next chunk of the audit trail; return False at its end."""
@@ -85,7 +102,7 @@ class TrailFollower:
         response = await query_audit_trail(
             self._network, self._address, ReadLiveAuditFileRequest(position.part, start), LiveAuditFileChunk
         )
-        if response.module != self.module:
+        if response.module != self.module or self._has_index_lost_changes():
             self._resume_from_saved_position(response.module)
             return True
         if not response.first:
@@ -109,6 +126,8 @@ class TrailFollower:
         if stored is None:
             self._index.restart_indexing_for_module(module, _INITIAL_POSITION)
         self.module, self._position, self._incomplete_block = module, stored or _INITIAL_POSITION, b""
+        self._saved_position = self._position
+        self._has_caught_up = False
         self._accounts = AccountHashChainTracker(
             2, self._index.get_last_record_of_each_account(module) if self._position.part == 1 else {}
         )
@@ -120,8 +139,12 @@ class TrailFollower:
             self._report("events_indexed_again", module=response.module.hex(), part=self._position.part)
         self._position, self._incomplete_block = TrailPosition(part, 0, b""), b""
         self._accounts = AccountHashChainTracker(2, {})
-        self._index.restart_indexing_for_module(response.module, self._position)
+        self._clear_index(response.module)
         self._is_indexed = True
+
+    def _clear_index(self, module: ModuleId) -> None:
+        self._index.restart_indexing_for_module(module, self._position)
+        self._saved_position = self._position
 
     def _index_blocks(self, response: LiveAuditFileChunk, written: bytes) -> None:
         """Index the blocks in this piece of an audit file. A partial block at the end is kept for the next call."""
@@ -151,6 +174,7 @@ class TrailFollower:
         if end:
             self._position = TrailPosition(position.part, position.end + end, digest)
             self._index.add(response.module, records, self._position, has_earlier=has_earlier)
+            self._saved_position = self._position
         self._is_indexed = True
 
     def _split_by_account(self, frame: RecordBlock) -> Sequence[bytes]:
@@ -167,5 +191,5 @@ class TrailFollower:
         """
         # After a restart, this reader knows only the accounts whose events have not all expired.
         if any(listed.ends.get(account) != head for account, head in self._accounts.ends.items()):
-            self._index.restart_indexing_for_module(module, self._position)
+            self._clear_index(module)
         self._accounts = AccountHashChainTracker(2, {})

@@ -41,7 +41,8 @@ from keystead.transport.unix import MAX_MESSAGE_BYTES
 POLL_INTERVAL_SECONDS: Final = 1.0
 CLEANUP_INTERVAL_SECONDS: Final = 1.0
 """Short, because requests with large encryption contexts can add gigabytes in a minute."""
-"""How often to check whether the index has exceeded its age or size limit."""
+_UPGRADE_PAUSE_SECONDS: Final = 0.02
+"""A query takes many turns of the event loop. Without a pause, each of them would wait for a batch."""
 CATCH_UP_TIMEOUT_SECONDS: Final = 2.0
 """How long a query waits for a module and its newest events."""
 MAX_EVENT_BYTES_PER_MODULE: Final = 256 * 1024
@@ -84,8 +85,9 @@ class EventReader:
     async def run(self) -> None:
         """Keep indexing the audit trails of all modules, including modules that start later. Runs until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._enforce_retention())
-            tasks.create_task(self._upgrade_index())
+            tasks.create_task(self._maintain_index(self.remove_expired_events))
+            tasks.create_task(self._maintain_index(self.upgrade_index, _UPGRADE_PAUSE_SECONDS))
+            tasks.create_task(self._maintain_index(self._index.commit_if_due))
             while True:
                 for address in self.add_new_modules():
                     tasks.create_task(self._poll_module(address))
@@ -115,13 +117,16 @@ class EventReader:
             if isinstance(error, sqlite3.Error):
                 self._index.recreate_if_damaged(error)
 
-    async def _enforce_retention(self) -> None:
+    async def _maintain_index(self, step: Callable[[], bool | None], pause_seconds: float = 0) -> None:
+        """Run a step every second, and again after the pause while it has more to do. Queries are served in between."""
         while True:
             try:
-                while self.remove_expired_events():  # noqa: ASYNC110 - yields, and waits for nothing
-                    await asyncio.sleep(0)
+                while step():  # noqa: ASYNC110 - yields, and waits for nothing
+                    await asyncio.sleep(pause_seconds)
             except (sqlite3.Error, OSError) as error:
                 self._report("index_not_maintained", reason=str(error))
+                if isinstance(error, sqlite3.Error):
+                    self._index.recreate_if_damaged(error)
             await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
 
     def remove_expired_events(self) -> bool:
@@ -133,20 +138,9 @@ class EventReader:
         self._index.remove_oldest(now, lambda time: self._retention.has_expired(usage._replace(changed=time), now))
         return True
 
-    async def _upgrade_index(self) -> None:
-        """Backfill the event counters of an index that was created before counters existed.
-
-        This runs in batches, so that queries can be served in between.
-        """
-        while True:
-            try:
-                while self._index.backfill_event_counters():  # noqa: ASYNC110 - yields, and waits for nothing
-                    await asyncio.sleep(0)
-            except (sqlite3.Error, OSError) as error:
-                self._report("index_not_maintained", reason=str(error))
-            else:
-                return
-            await asyncio.sleep(CLEANUP_INTERVAL_SECONDS)
+    def upgrade_index(self) -> bool:
+        """Upgrade one batch of an older index; return False if nothing can be upgraded. Raises sqlite3.Error."""
+        return self._index.upgrade(max((follower.format_level for follower in self._followers.values()), default=0))
 
     async def handle_request(self, permit: bytes) -> bytes:
         """Return the events or counts for a query that a module has authorized by signing it; raises Refusal."""
@@ -232,7 +226,7 @@ class EventReader:
         The start is 0 if the index goes back to the account's first event.
         """
         since, until = self._index.get_time_range(module, account)
-        until = follower.complete_until_ms if follower is not None and follower.complete_until_ms else until
+        until = follower.complete_until_ms if follower is not None and follower.is_index_complete() else until
         return min(since, self._clock.now()), until
 
     async def _update_index_for_account(self, follower: TrailFollower | None, module: ModuleId, account: str) -> bytes:

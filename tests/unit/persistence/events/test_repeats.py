@@ -16,9 +16,10 @@ POSITION = TrailPosition(1, 0, b"")
 CLAIMS = make_user_claims("ada")
 
 
-@pytest.fixture
-def index(tmp_path):
+@pytest.fixture(params=[12, 13], ids="level {}".format)
+def index(tmp_path, request):
     with closing(EventIndex(tmp_path / "index.sqlite")) as index:
+        index.upgrade(request.param)
         for module in (FIRST, SECOND):
             index.restart_indexing_for_module(module, POSITION)
         yield index

@@ -18,7 +18,7 @@ from keystead.core.protocols.aws_json.extension import LOOKUP_EVENTS_OPERATION
 from keystead.core.protocols.module_session.messages import UseFormatLevel
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.core.protocols.proof import IdentityPolicyClaims
-from keystead.errors import ServiceError
+from keystead.errors import FormatError, ServiceError
 from keystead.host.system import HostLog
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
 from keystead.services.event_reader import server
@@ -341,15 +341,50 @@ def test_a_full_disk_loses_nothing(lookup: EventLookupHost, monkeypatch: pytest.
     assert lookup.list_event_names() == ["Encrypt", "CreateKey"]
 
 
+def test_events_that_another_trail_s_failure_has_undone_are_indexed_again(lookup: EventLookupHost) -> None:
+    """Until then, the answer does not claim to have them."""
+    key = lookup.create_key()
+    encrypt(lookup, key, module=1)
+    lookup.look_up()
+    lookup.index.commit_if_due()
+    encrypt(lookup, key, module=1)
+    encrypted = lookup.domain.clock.time
+    assert lookup.list_event_names() == ["Encrypt"] * 2 + ["CreateKey"]
+    module = lookup.hosts["module-1"].module.identity.id
+    with pytest.raises(FormatError):
+        lookup.index.add(module, [b"malformed"], lookup.index.get_position(module))
+    with lookup.block_addresses("module-2"):
+        (away,) = lookup.look_up()["ModulesAway"]
+        assert away.get("CompleteUntil", 0) < encrypted / 1000
+    encrypt(lookup, key, module=1)
+    assert lookup.list_event_names() == ["Encrypt"] * 3 + ["CreateKey"]
+
+
+@pytest.mark.parametrize("level", [12, 13])
+def test_the_index_gets_its_new_layout_at_the_level_that_the_modules_report(lookup: EventLookupHost, level) -> None:
+    for host in lookup.hosts.values():
+        host.level = level
+        host.start()
+    lookup.front_ends = lookup.make_front_ends()
+    lookup.create_key()
+    assert lookup.list_event_names(LookupAttributes=[make_lookup_attribute("EventName", "CreateKey")]) == ["CreateKey"]
+    assert lookup.index.has_newest_layout() is (level == 13)
+
+
 def test_a_damaged_index_is_rebuilt_while_the_reader_runs(lookup: EventLookupHost) -> None:
-    """A disk can damage it behind its first page, which says that all is well."""
+    """A disk can damage it behind its schema, which says that all is well."""
     key = lookup.create_key()
     for number in range(200):
         encrypt(lookup, key, module=number % 2)
     lookup.look_up()
     lookup.index.close()
     file = lookup.folder / "events.sqlite"
-    file.write_bytes(file.read_bytes()[:4096] + b"damaged!" * 20_000)
+    with closing(sqlite3.connect(file)) as database:
+        pages = database.execute("SELECT rootpage FROM sqlite_master WHERE rootpage > 0").fetchall()
+    with file.open("r+b") as opened:
+        for (page,) in pages:
+            opened.seek((page - 1) * 4096)
+            opened.write(b"damaged!" * 512)
     lookup.start_reader()
     encrypt(lookup, key)
 

@@ -18,7 +18,7 @@ from keystead.core.protocols.event_counts import AUDIT_EVENT_COUNTS_CODEC
 from keystead.core.protocols.proof import PROOF_LIFETIME_MS, IdentityPolicyClaims
 from keystead.errors import ProofExpired, SignatureError
 from keystead.identifiers import AliasName, KeyId, alias_arn, key_arn
-from keystead.persistence.events import event_counters, event_index
+from keystead.persistence.events import attribute_index, event_counters, event_index
 from keystead.services.event_reader.server import POLL_INTERVAL_SECONDS
 from tests.simulators.audit_trails import make_session_claims, make_user_claims
 from tests.simulators.event_lookup import ACCOUNT, SECOND_ACCOUNT, EventLookupHost
@@ -274,7 +274,7 @@ def downgrade_index(host: EventLookupHost) -> None:
     with closing(sqlite3.connect(host.folder / "events.sqlite")) as database:
         database.executescript(f"""
             DROP TABLE counters; DROP TABLE counted_keys; ALTER TABLE accounts DROP COLUMN uncounted;
-            DELETE FROM attributes WHERE attribute = {event_index._hash_attribute("HasError", "true")};
+            DELETE FROM attributes WHERE attribute = {attribute_index._hash_attribute("HasError", "true")};
             PRAGMA user_version = 1;
         """)  # noqa: S608, SLF001
     host.start_reader()
@@ -284,6 +284,7 @@ def test_an_index_of_version_1_keeps_its_events_and_gets_counters(
     host: EventLookupHost, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Meanwhile, new events are counted and old ones removed."""
+    host.upgrades_index = False
     busy, _ = use_keys_for_two_hours(host)
     count(host)
     upgraded_at = host.domain.clock.time
