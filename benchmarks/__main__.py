@@ -16,6 +16,7 @@ BENCHMARK_NAMES: Final = (
     "production",
     "batches",
     "library",
+    "features",
     "operations",
     "cores",
     "stages",

@@ -1,5 +1,6 @@
-"""Compares Encrypt with OpenBao's Transit engine and the floor, for few and many connections, with and without TLS."""
+"""Compares Encrypt with OpenBao's Transit engine under TLS, for few and many connections."""
 
+import socket
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from statistics import median
@@ -7,8 +8,9 @@ from typing import Final, NamedTuple
 
 import psutil
 
-from benchmarks import floor, openbao
+from benchmarks import openbao
 from benchmarks.batches import SINGLE_ITEM_COMPARISON, make_keystead_body, make_openbao_body
+from benchmarks.client import make_unverified_tls_context
 from benchmarks.load import apply_load
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
@@ -17,7 +19,8 @@ from benchmarks.service import create_certificate, create_key, make_root_signer,
 TLS_GOAL_BY_CONNECTIONS: Final = {1: 0.7, 4: 1.0, 8: 1.4, 32: 2.0}
 """Keystead's rate as a multiple of OpenBao's."""
 DISTINCT_REQUEST_COUNT: Final = 2_000
-KEYSTEAD, OPENBAO, FLOOR = "Keystead", "OpenBao", "floor"
+KEYSTEAD, OPENBAO = "Keystead", "OpenBao"
+_HANDSHAKE_COUNT: Final = 100
 
 
 class Server(NamedTuple):
@@ -39,17 +42,13 @@ class Result(NamedTuple):
 
 
 def measure(options: Options) -> list[Figure]:
-    """Return the rate, latency and CPU time of the three servers, whose loads alternate."""
-    return [figure for tls in (False, True) for figure in _compare_servers(options, tls=tls)]
-
-
-def _compare_servers(options: Options, *, tls: bool) -> Iterator[Figure]:
+    """Return the rate, latency and CPU time of both servers, whose loads alternate, and the cost of a handshake."""
     plaintexts = replace(SINGLE_ITEM_COMPARISON, distinct_requests=DISTINCT_REQUEST_COUNT).make_plaintexts()
+    figures: list[Figure] = []
     with (
         create_certificate() as files,
-        run_temporary_keystead(certificate=files if tls else ()) as service,
-        openbao.run_server(tls=tls) as (openbao_port, openbao_process),
-        floor.run_server(files if tls else ()) as (floor_port, floor_processes),
+        run_temporary_keystead(certificate=files) as service,
+        openbao.run_server(tls=True) as (openbao_port, openbao_process),
     ):
         signer = make_root_signer(service)
         key = create_key(signer)
@@ -64,28 +63,42 @@ def _compare_servers(options: Options, *, tls: bool) -> Iterator[Figure]:
             servers = {
                 KEYSTEAD: Server(signer.port, requests, processes),
                 OPENBAO: Server(openbao_port, openbao_requests, [openbao_process]),
-                FLOOR: Server(floor_port, requests, floor_processes),
             }
             rounds = [
-                {name: _run_load(server, connections, options.seconds, tls=tls) for name, server in servers.items()}
+                {name: _run_load(server, connections, options.seconds) for name, server in servers.items()}
                 for _ in range(options.rounds)
             ]
-            yield from _make_figures(rounds, connections, tls=tls)
+            figures += _make_figures(rounds, connections)
+        costs = [{name: _measure_handshake(server) for name, server in servers.items()} for _ in range(options.rounds)]
+    for name in servers:
+        value, ratio = median(cost[name] for cost in costs), median(cost[name] / cost[OPENBAO] for cost in costs)
+        figures.append(Figure(name=f"handshake, {name}", value=value, unit="ms of CPU", ratio=ratio))
+    return figures
 
 
-def _run_load(server: Server, connections: int, seconds: float, *, tls: bool) -> Result:
+def _measure_handshake(server: Server) -> float:
+    """Return the server's milliseconds for a connection without a request, with the host's own key exchange."""
+    tls = make_unverified_tls_context()
     processor = ProcessorTime({str(process.pid): process for process in server.processes})
-    load = apply_load(server.port, server.requests, seconds, connections, tls=tls)
+    for _ in range(_HANDSHAKE_COUNT):
+        with tls.wrap_socket(socket.create_connection(("127.0.0.1", server.port))) as connection:
+            connection.unwrap()
+    return sum(processor.read_microseconds().values()) / _HANDSHAKE_COUNT / 1000
+
+
+def _run_load(server: Server, connections: int, seconds: float) -> Result:
+    processor = ProcessorTime({str(process.pid): process for process in server.processes})
+    load = apply_load(server.port, server.requests, seconds, connections, tls=True, on_start=processor.restart)
     return Result(load.rate, load.p50, load.p99, sum(processor.read_microseconds().values()) / load.requests)
 
 
-def _make_figures(rounds: Sequence[Mapping[str, Result]], connections: int, *, tls: bool) -> Iterator[Figure]:
+def _make_figures(rounds: Sequence[Mapping[str, Result]], connections: int) -> Iterator[Figure]:
     """Yield the medians of all rounds. Each rate has its ratio to OpenBao's rate in the same round."""
-    for server in (KEYSTEAD, OPENBAO, FLOOR):
-        name = f"{connections} at once{', TLS' if tls else ''}, {server}"
+    for server in (KEYSTEAD, OPENBAO):
+        name = f"{connections} at once, {server}"
         rate, p50_ms, p99_ms, cpu_microseconds = map(median, zip(*[results[server] for results in rounds], strict=True))
         ratio = median(results[server].rate / results[OPENBAO].rate for results in rounds)
-        goal = f"{TLS_GOAL_BY_CONNECTIONS[connections]} times OpenBao" if tls and server == KEYSTEAD else ""
+        goal = f"{TLS_GOAL_BY_CONNECTIONS[connections]} times OpenBao" if server == KEYSTEAD else ""
         yield Figure(name=name, value=rate, unit="req/s", ratio=ratio, goal=goal)
         yield Figure(name=f"{name}, p50", value=p50_ms, unit="ms")
         yield Figure(name=f"{name}, p99", value=p99_ms, unit="ms")

@@ -98,7 +98,15 @@ def _run_load(
     """Load a server once, with ``connections`` per core."""
     processor = ProcessorTime({str(process.pid): process for process in processes})
     threads = max(1, cores.number // 4) if cores.size == 1 else 1
-    measured = apply_load(port, requests, options.seconds, connections * cores.number, tls=tls, threads=threads)
+    measured = apply_load(
+        port,
+        requests,
+        options.seconds,
+        connections * cores.number,
+        tls=tls,
+        threads=threads,
+        on_start=processor.restart,
+    )
     spent = processor.read_microseconds()
     busiest: defaultdict[str, float] = defaultdict(float)
     for process in processes:

@@ -79,7 +79,7 @@ def measure(options: Options) -> list[Figure]:
     figures = []
     with run_temporary_keystead() as service, openbao.run_server() as (port, _):
         ours, theirs = (
-            _prepare_calls(_connect(service), items, context=CONTEXT),
+            _prepare_calls(connect(service), items, context=CONTEXT),
             _prepare_calls(TransitTenants(port), items),
         )
         for name, (count, call) in ours.items():
@@ -94,10 +94,10 @@ def measure(options: Options) -> list[Figure]:
     return figures
 
 
-def _connect(service: Service) -> Tenants:
+def connect(service: Service) -> Tenants:
     """Return the library for a user with the jobs of an application."""
     profile = service.data.with_name("shop.profile")
-    jobs = ("--job", "create", "--job", "encrypt", "--job", "decrypt")
+    jobs = ("--job", "create", "--job", "encrypt", "--job", "decrypt", "--job", "erase")
     grant = ("access", "grant", "shop", "--key", "tenant/*", *jobs, "--output", str(profile))
     run_keystead_command(*grant, "--data", str(service.data)).check_returncode()
     session = botocore.session.Session(profile="shop")

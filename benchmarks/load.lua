@@ -1,6 +1,7 @@
 -- Sends pre-signed requests in turn, starting over after the last one.
 -- The first argument is a file that holds, for each request, its length on a line and then its bytes.
 -- If the second argument is "once", the load ends instead of starting over.
+-- The third is the number of seconds in which the connections only open, and the fourth is this thread's number of them.
 
 local ffi = require("ffi")
 ffi.cdef("int clock_gettime(int, long *); void _exit(int);")
@@ -26,6 +27,22 @@ local function count_response(status)
   end
 end
 
+-- wrk calls this once a connection has completed its handshake, and after each response.
+local function hold_until_start()
+  if has_started then
+    return 0
+  end
+  local now = read_microseconds()
+  if now < started then
+    opened = opened + 1
+    return math.ceil((started - now) / 1000)
+  end
+  has_started = true
+  print(opened < connections and "late" or "started")
+  io.stdout:flush()
+  return 0
+end
+
 function init(args)
   requests = {}
   local file = assert(io.open(args[1], "rb"))
@@ -34,10 +51,14 @@ function init(args)
   end
   file:close()
   sent = 0
+  opened, opening_seconds, connections = 0, tonumber(args[3]), tonumber(args[4])
+  started = read_microseconds() + opening_seconds * 1e6
+  if opening_seconds > 0 then
+    delay = hold_until_start
+  end
   if args[2] == "once" then
     answered = 0
     refused = 0
-    started = read_microseconds()
     response = count_response
   end
 end
@@ -47,9 +68,13 @@ function request()
   return requests[(sent - 1) % #requests + 1]
 end
 
+function setup(thread)
+  first_thread = first_thread or thread
+end
+
 function done(summary, latency, _)
   local errors = summary.errors
   print(string.format(
-    SUMMARY, summary.requests, summary.duration, latency:percentile(50), latency:percentile(99),
+    SUMMARY, summary.requests, summary.duration - first_thread:get("opening_seconds") * 1e6, latency:percentile(50), latency:percentile(99),
     errors.status, errors.connect + errors.read + errors.write + errors.timeout))
 end

@@ -1,9 +1,9 @@
 """Loads an HTTP server with wrk."""
 
-import os
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from math import ceil
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -12,6 +12,9 @@ import msgspec
 
 CONNECTION_COUNT: Final = 32
 SCRIPT: Final = Path(__file__).with_name("load.lua")
+_HANDSHAKES_PER_SECOND: Final = 32
+"""Leaves time for the slowest key exchange that a host may prefer."""
+_MAX_SECONDS: Final = 300
 
 
 class _Summary(msgspec.Struct, frozen=True):
@@ -47,36 +50,52 @@ def apply_load(
     *,
     tls: bool = False,
     threads: int = 1,
+    on_start: Callable[[], object] = lambda: None,
 ) -> LoadResult:
     """Send the requests in turn to a local port, and return the result.
 
-    ``threads`` of the client share the connections. Raises RuntimeError if any request failed, because the speed of
-    errors is irrelevant.
+    With TLS, the clock starts after the handshakes, and ``on_start`` is called then. ``threads`` of the client share
+    the connections. Raises RuntimeError if any request failed, because the speed of errors is irrelevant.
     """
-    options = ["-t", str(threads), "-c", str(connections), "-d", f"{max(1, round(seconds))}s", "-s", str(SCRIPT)]
-    return _run_wrk(f"{'https' if tls else 'http'}://127.0.0.1:{port}/", options, requests)
+    return _run_wrk(port, requests, max(1, round(seconds)), connections, threads, "repeat", on_start, tls=tls)
 
 
-def send_each_once(port: int, requests: Sequence[bytes]) -> LoadResult:
+def send_each_once(
+    port: int, requests: Sequence[bytes], *, tls: bool = False, on_start: Callable[[], object] = lambda: None
+) -> LoadResult:
     """Like ``apply_load``, but end before a request would be repeated. The result has no latencies."""
-    options = ["-t", "1", "-c", str(CONNECTION_COUNT), "-d", "5m", "-s", str(SCRIPT)]
-    return _run_wrk(f"http://127.0.0.1:{port}/", options, requests, "once")
+    return _run_wrk(port, requests, _MAX_SECONDS, CONNECTION_COUNT, 1, "once", on_start, tls=tls)
 
 
-def _run_wrk(url: str, options: Sequence[str], requests: Sequence[bytes], mode: str = "repeat") -> LoadResult:
+def _run_wrk(
+    port: int,
+    requests: Sequence[bytes],
+    seconds: int,
+    connections: int,
+    threads: int,
+    mode: str,
+    on_start: Callable[[], object],
+    *,
+    tls: bool,
+) -> LoadResult:
+    opening_seconds = ceil(connections / _HANDSHAKES_PER_SECOND) if tls else 0
+    url = f"{'https' if tls else 'http'}://127.0.0.1:{port}/"
+    lines = []
     with TemporaryDirectory() as folder:
         file = Path(folder) / "requests"
         file.write_bytes(b"".join(b"%d\n%b" % (len(request), request) for request in requests))
-        ended = subprocess.run(
-            ["wrk", *options, url, "--", str(file), mode],
-            capture_output=True,
-            text=True,
-            check=True,
-            # OpenSSL's defaults, so that the key exchange is X25519 on every host. A host may prefer P-384, whose
-            # handshakes take several milliseconds each and would distort a short load.
-            env=os.environ | {"OPENSSL_CONF": os.devnull},
-        )
-    line = next(line for line in ended.stdout.splitlines() if line.startswith("summary "))
+        options = ("-t", threads, "-c", connections, "-d", opening_seconds + seconds, "-s", SCRIPT)
+        command = ["wrk", *map(str, (*options, url, "--", file, mode, opening_seconds, connections // threads))]
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as wrk:
+            for line in wrk.stdout or ():
+                if line == "started\n" and line not in lines:
+                    on_start()
+                lines.append(line)
+    if wrk.returncode:
+        raise RuntimeError(f"wrk exited with {wrk.returncode}")
+    if "late\n" in lines:
+        raise RuntimeError(f"{connections} handshakes took more than {opening_seconds} s: this machine is too busy")
+    line = next(line for line in lines if line.startswith("summary "))
     summary = msgspec.json.decode(line.removeprefix("summary "), type=_Summary)
     if summary.refused or summary.broken:
         raise RuntimeError(f"{summary.refused} requests were refused and {summary.broken} lost")

@@ -40,7 +40,7 @@ def create_many_keys(request_signer: Signer, number: int) -> tuple[list[str], fl
         portion = range(min(_KEYS_PER_BATCH, number - len(keys)))
         requests = request_signer.sign_requests("CreateKey", [{"Description": str(index)} for index in portion])
         begun = time.monotonic()
-        made = send_requests(request_signer.port, requests)
+        made = send_requests(request_signer.port, requests, tls=request_signer.tls)
         seconds += time.monotonic() - begun
         keys += [answer["KeyMetadata"]["KeyId"] for answer in made]
     return keys, seconds

@@ -12,7 +12,11 @@ class ProcessorTime:
     def __init__(self, processes: Mapping[str, psutil.Process]) -> None:
         """Start counting for these named processes."""
         self._processes = processes
-        self._before = {name: _read_cpu_seconds(process) for name, process in processes.items()}
+        self.restart()
+
+    def restart(self) -> None:
+        """Count from now."""
+        self._before = {name: _read_cpu_seconds(process) for name, process in self._processes.items()}
 
     def read_microseconds(self) -> dict[str, float]:
         """Return each process's time so far."""

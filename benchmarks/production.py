@@ -26,7 +26,6 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import Service
 
 REQUESTS_PER_SECOND: Final = 200
-MAX_TENANTS: Final = 5_000
 _LOADS_PER_TURN: Final = 2.5
 """A server's turn lasts this many times ``--seconds``. By default, the steady rounds then span a minute."""
 _WARM_UP_REQUESTS_PER_TENANT: Final = 2
@@ -38,7 +37,7 @@ class Plan(NamedTuple):
 
     first_uses: list[int]
     warm_up: list[int]
-    """Not measured. A first use changes the key's record, so it leaves the caches cold."""
+    """Not measured. A first use reaches only one of the modules."""
     steady: list[int]
 
 
@@ -63,13 +62,13 @@ def plan_requests(tenant_count: int, steady_count: int) -> Plan:
 
 def measure(options: Options) -> list[Figure]:
     """Return the latencies, with their ratios to OpenBao's; raises unless every request and service has worked."""
-    names = [f"tenant-{number}" for number in range(min(options.keys, MAX_TENANTS))]
+    names = [f"tenant-{number}" for number in range(min(options.keys, tenants.MAX_TENANTS))]
     plan = plan_requests(len(names), round(options.rounds * options.seconds * _LOADS_PER_TURN * REQUESTS_PER_SECOND))
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="production-")))
         service, ours = _start_keystead(stack, folder, names)
         port, _ = stack.enter_context(openbao.run_server(tls=True))
-        theirs = _Server(port, tenants.create_openbao_tenants(port, names, tls=True))
+        theirs = _Server(port, tenants.create_openbao_tenants(port, names))
         wait_until_shipped(service.data)
         # A collection of the tenants' objects would pause the client, and count as the server's latency.
         gc.freeze()
@@ -79,7 +78,11 @@ def measure(options: Options) -> list[Figure]:
         for server in (ours, theirs):
             send_requests(server.port, server.build_requests(plan.warm_up), tls=True)
         _wait_for_events(service, len(plan.first_uses) + len(plan.warm_up))
+        reader = service.find_process("events")
+        written = reader.io_counters().write_chars
         figures += _compare("steady", plan.steady, ours, theirs, folder, options)
+        written_per_request = (reader.io_counters().write_chars - written) / len(plan.steady)
+        figures.append(Figure(name="steady, event index", value=written_per_request, unit="B/request", goal="4,000"))
         first_use_share = (len(names) - len(plan.first_uses)) / len(plan.steady)
         figures.append(Figure(name="steady, first uses", value=100 * first_use_share, unit="%"))
 

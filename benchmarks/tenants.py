@@ -1,7 +1,6 @@
 """Compares Encrypt on each database engine with OpenBao, for tenants that each have a key, a policy and a caller."""
 
 import json
-import random
 from base64 import b64encode
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
@@ -19,8 +18,7 @@ from benchmarks.service import make_root_signer
 from keystead.core.objects.documents import parse_document
 from tests.acceptance.service import Service
 
-TENANT_COUNTS: Final = (500, 5_000)
-_WARM_UP_REQUESTS_PER_TENANT: Final = 8
+MAX_TENANTS: Final = 5_000
 _IAM: Final = "arn:aws:iam::000000000000"
 _PLAINTEXT: Final = b64encode(bytes(64)).decode()
 _ADMINISTRATION: Final = "Create Describe Enable List Put Update Revoke Disable Get Delete Tag Untag Schedule Cancel"
@@ -31,24 +29,21 @@ Tenant = Callable[[], list[bytes]]
 
 def measure(options: Options) -> list[Figure]:
     """Return rates, CPU time and memory. Each ratio compares a server with OpenBao in the same round."""
-    names = [f"tenant-{number}" for number in range(min(options.keys, max(TENANT_COUNTS)))]
-    figures: list[Figure] = []
+    names = [f"tenant-{number}" for number in range(min(options.keys, MAX_TENANTS))]
     with ExitStack() as stack:
         servers = workloads.start_servers(stack, "--identity", "--identity-port", "0")
         tenants = {label: _create_tenants(server, names) for label, server in servers.items()}
-        for count in sorted({min(count, len(names)) for count in TENANT_COUNTS}):
-            loads = {label: _warm_up(server, tenants[label][:count], options) for label, server in servers.items()}
-            figures += workloads.compare(f"{count:,} tenants", loads, options)
-    return figures
+        loads = {label: _warm_up(server, tenants[label], options) for label, server in servers.items()}
+        return [*workloads.compare(f"{len(names):,} tenants", loads, options)]
 
 
 def _create_tenants(server: workloads.Server, names: Sequence[str]) -> list[Tenant]:
     if isinstance(server, workloads.KeysteadServer):
-        return create_keystead_tenants(server.service, names)
+        return create_keystead_tenants(server.service, names, str(server.certificate))
     return create_openbao_tenants(server.port, names)
 
 
-def create_keystead_tenants(service: Service, names: Sequence[str], ca_bundle: str | None = None) -> list[Tenant]:
+def create_keystead_tenants(service: Service, names: Sequence[str], ca_bundle: str) -> list[Tenant]:
     """Give each tenant a key, a key policy and a role session."""
     root = make_root_signer(service)
     endpoint = service.environment["AWS_ENDPOINT_URL_STS"]
@@ -106,13 +101,13 @@ def _format_policy(*statements: dict[str, Any]) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": statements}, indent=2)
 
 
-def create_openbao_tenants(port: int, names: Sequence[str], *, tls: bool = False) -> list[Tenant]:
+def create_openbao_tenants(port: int, names: Sequence[str]) -> list[Tenant]:
     """Give each tenant a key, a policy and a token."""
     build = partial(openbao.build_request, port)
     keys = [build(f"transit/keys/{name}", {}) for name in names]
     policies = [build(f"sys/policies/acl/{name}", {"policy": _build_openbao_policy(name)}) for name in names]
-    send_requests(port, keys + policies, tls=tls, decode=bytes)
-    tokens = send_requests(port, [build("auth/token/create", {"policies": [name]}) for name in names], tls=tls)
+    send_requests(port, keys + policies, tls=True, decode=bytes)
+    tokens = send_requests(port, [build("auth/token/create", {"policies": [name]}) for name in names], tls=True)
     return [
         _build_openbao_tenant(port, name, token["auth"]["client_token"])
         for name, token in zip(names, tokens, strict=True)
@@ -132,18 +127,16 @@ def _build_openbao_tenant(port: int, name: str, token: str) -> Tenant:
 
 def _warm_up(server: workloads.Server, tenants: Sequence[Tenant], options: Options) -> workloads.Load:
     """Record each key's first use and fill the caches, and return the load to measure."""
-    order = random.Random(1)  # noqa: S311 - not a secret
-
-    def draw_requests() -> list[bytes]:
-        requests = [request for tenant in tenants for request in tenant()] * _WARM_UP_REQUESTS_PER_TENANT
-        order.shuffle(requests)
-        return requests
+    requests = [request for tenant in tenants for request in tenant()]
 
     def run() -> list[workloads.Result]:
-        results = workloads.run_load(server, partial(apply_load, server.port, draw_requests(), options.seconds))
-        return [*results, workloads.Result("memory", _read_memory_bytes(server) / 2**20, "MiB")]
+        load = partial(apply_load, server.port, workloads.shuffle(requests), options.seconds)
+        return [
+            *workloads.run_load(server, load),
+            workloads.Result("memory", _read_memory_bytes(server) / 2**20, "MiB"),
+        ]
 
-    send_each_once(server.port, draw_requests())
+    send_each_once(server.port, workloads.shuffle(requests * (1 + workloads.WARM_UP_PASSES)), tls=True)
     return run
 
 

@@ -1,4 +1,4 @@
-"""Compares Encrypt on each database engine with OpenBao: with one key, many keys, a slow disk and slow neighbors."""
+"""Compares Encrypt on each database engine with OpenBao under TLS: one key, many keys, a slow disk, slow neighbors."""
 
 import random
 import subprocess
@@ -15,10 +15,11 @@ from typing import Final, NamedTuple, Protocol
 import psutil
 
 from benchmarks import openbao
+from benchmarks.client import send_requests
 from benchmarks.load import LoadResult, apply_load, send_each_once
 from benchmarks.memory import create_many_keys
 from benchmarks.report import Figure, Options
-from benchmarks.service import create_key, make_root_signer, run_temporary_keystead
+from benchmarks.service import create_certificate, create_key, make_root_signer, run_temporary_keystead
 from tests.acceptance.service import Service
 from tests.postgresql import running_server
 
@@ -27,6 +28,8 @@ SYNC_DELAY_MS: Final = 2
 SIGNING_CONNECTIONS: Final = 8
 CONNECTIONS_BESIDE_SIGNING: Final = 4
 OPENBAO: Final = "OpenBao"
+WARM_UP_PASSES: Final = 4
+"""Requests for each key after its first use. A key is warm once both modules have seen it, and a pass reaches one."""
 _PLAINTEXT: Final = b64encode(bytes(64)).decode()
 
 
@@ -50,7 +53,8 @@ class Server(Protocol):
 class KeysteadServer(Server):
     """Keystead, with the processes of its database."""
 
-    def __init__(self, service: Service, *database: psutil.Process) -> None:
+    def __init__(self, service: Service, certificate: Path, *database: psutil.Process) -> None:
+        self.certificate = certificate
         self.service = service
         self._signer = make_root_signer(service)
         self.port = self._signer.port
@@ -81,8 +85,8 @@ class OpenBaoServer(Server):
     def create_keys(self, count: int) -> list[str]:
         """Create symmetric keys unless they exist, and return their names."""
         keys = [f"key-{number}" for number in range(count)]
-        for key in keys:
-            openbao.post(self.port, f"transit/keys/{key}", {})
+        requests = [openbao.build_request(self.port, f"transit/keys/{key}", {}) for key in keys]
+        send_requests(self.port, requests, tls=True, decode=bytes)
         return keys
 
     def build_encrypt_requests(self, keys: Sequence[str]) -> list[bytes]:
@@ -91,7 +95,7 @@ class OpenBaoServer(Server):
 
     def build_sign_request(self) -> bytes:
         """Create an RSA-4096 key, and return a request that signs with it."""
-        openbao.post(self.port, "transit/keys/signing", {"type": "rsa-4096"})
+        openbao.post(self.port, "transit/keys/signing", {"type": "rsa-4096"}, tls=True)
         return openbao.build_request(self.port, "transit/sign/signing", {"input": _PLAINTEXT})
 
 
@@ -110,16 +114,16 @@ def measure(options: Options) -> list[Figure]:
     """Return the results of all workloads. Each ratio compares a server with OpenBao in the same round."""
     with ExitStack() as stack:
         servers = start_servers(stack)
-        slow_disk = {f"SQLite, syncs {SYNC_DELAY_MS} ms slower": _start_keystead_on_slow_disk(stack)}
+        slow_disk = {
+            f"SQLite, syncs {SYNC_DELAY_MS} ms slower": _start_keystead(stack, (), environment=build_slow_disk(stack))
+        }
         one_key = {name: _prepare_one_key(server, options) for name, server in (servers | slow_disk).items()}
         figures = [*compare("one key", one_key, options)]
 
         keys = {name: server.create_keys(min(options.keys, MAX_KEYS)) for name, server in servers.items()}
-        requests = {name: server.build_encrypt_requests(keys[name]) for name, server in servers.items()}
-        first_use = {name: _prepare_first_use(server, requests[name], options) for name, server in servers.items()}
-        figures += compare("first use", first_use, options)
-        many_keys = {name: _prepare_many_keys(server, requests[name], options) for name, server in servers.items()}
-        figures += compare(f"{len(keys[OPENBAO]):,} keys", many_keys, options)
+        for phase, prepare in (("first use", _prepare_pass), ("cold", _prepare_pass), ("warm", _prepare_warm_keys)):
+            loads = {name: prepare(server, keys[name], options) for name, server in servers.items()}
+            figures += compare(f"{len(keys[OPENBAO]):,} keys, {phase}", loads, options)
 
         signing = {name: server.build_sign_request() for name, server in servers.items()}
         alone = {name: partial(_sign_alone, server, signing[name], options) for name, server in servers.items()}
@@ -134,16 +138,18 @@ def start_servers(stack: ExitStack, *arguments: str) -> dict[str, Server]:
     postmaster = psutil.Process(int((database.data / "postmaster.pid").read_text().split()[0]))
     url = database.format_url(database.create_database())
     return {
-        "SQLite": KeysteadServer(stack.enter_context(run_temporary_keystead(*arguments))),
-        "PostgreSQL": KeysteadServer(
-            stack.enter_context(run_temporary_keystead("--database", url, *arguments)), postmaster
-        ),
-        OPENBAO: OpenBaoServer(*stack.enter_context(openbao.run_server())),
+        "SQLite": _start_keystead(stack, arguments),
+        "PostgreSQL": _start_keystead(stack, ("--database", url, *arguments), postmaster),
+        OPENBAO: OpenBaoServer(*stack.enter_context(openbao.run_server(tls=True))),
     }
 
 
-def _start_keystead_on_slow_disk(stack: ExitStack) -> Server:
-    return KeysteadServer(stack.enter_context(run_temporary_keystead(environment=build_slow_disk(stack))))
+def _start_keystead(
+    stack: ExitStack, arguments: Sequence[str], *database: psutil.Process, environment: Mapping[str, str] | None = None
+) -> Server:
+    files = stack.enter_context(create_certificate())
+    service = stack.enter_context(run_temporary_keystead(*arguments, environment=environment, certificate=files))
+    return KeysteadServer(service, files[0], *database)
 
 
 def build_slow_disk(stack: ExitStack) -> dict[str, str]:
@@ -160,17 +166,22 @@ def _prepare_one_key(server: Server, options: Options) -> Load:
     return partial(run_load, server, partial(apply_load, server.port, requests, options.seconds))
 
 
-def _prepare_first_use(server: Server, requests: Sequence[bytes], options: Options) -> Load:
-    """Each round gets its own share of the keys. Only a key's first use in an hour is written to the database."""
-    shuffled = random.Random(1).sample(requests, len(requests))  # noqa: S311 - not a secret
-    shares = iter([shuffled[number :: options.rounds] for number in range(options.rounds)])
+def _prepare_pass(server: Server, keys: Sequence[str], options: Options) -> Load:
+    """Use each key once. Each round gets its own share of the keys."""
+    requests = shuffle(server.build_encrypt_requests(keys))
+    shares = iter([requests[number :: options.rounds] for number in range(options.rounds)])
     return lambda: run_load(server, partial(send_each_once, server.port, next(shares)))
 
 
-def _prepare_many_keys(server: Server, requests: Sequence[bytes], options: Options) -> Load:
-    chosen = random.Random(1).choices(requests, k=3 * len(requests))  # noqa: S311 - not a secret
-    send_each_once(server.port, chosen)  # a first use changes the key's record, so it leaves the caches cold
-    return partial(run_load, server, partial(apply_load, server.port, chosen, options.seconds))
+def _prepare_warm_keys(server: Server, keys: Sequence[str], options: Options) -> Load:
+    requests = server.build_encrypt_requests(keys)
+    send_each_once(server.port, shuffle(requests * (WARM_UP_PASSES - 1)), tls=True)  # the cold pass was the first
+    return lambda: run_load(server, partial(apply_load, server.port, shuffle(requests), options.seconds))
+
+
+def shuffle(requests: Sequence[bytes]) -> list[bytes]:
+    """Return the requests in a new random order."""
+    return random.sample(requests, len(requests))
 
 
 def _sign_alone(server: Server, request: bytes, options: Options) -> list[Result]:
@@ -182,8 +193,10 @@ def _prepare_neighbors(server: Server, sign_request: bytes, options: Options) ->
 
     def run() -> list[Result]:
         with ThreadPoolExecutor() as threads:
-            signing = threads.submit(apply_load, server.port, [sign_request], options.seconds, SIGNING_CONNECTIONS)
-            load = apply_load(server.port, requests, options.seconds, CONNECTIONS_BESIDE_SIGNING)
+            signing = threads.submit(
+                apply_load, server.port, [sign_request], options.seconds, SIGNING_CONNECTIONS, tls=True
+            )
+            load = apply_load(server.port, requests, options.seconds, CONNECTIONS_BESIDE_SIGNING, tls=True)
         return [
             Result("Encrypt, p50", load.p50, "ms"),
             Result("Encrypt, p99", load.p99, "ms"),
@@ -193,11 +206,11 @@ def _prepare_neighbors(server: Server, sign_request: bytes, options: Options) ->
     return run
 
 
-def run_load(server: Server, load: Callable[[], LoadResult]) -> list[Result]:
-    """Run a load, and return its rate and the server's CPU time."""
-    before = _read_cpu_seconds(server)
-    result = load()
-    microseconds = (_read_cpu_seconds(server) - before) * 1e6
+def run_load(server: Server, load: Callable[..., LoadResult]) -> list[Result]:
+    """Run a load under TLS, and return its rate and the server's CPU time after the handshakes."""
+    before = []
+    result = load(tls=True, on_start=lambda: before.append(_read_cpu_seconds(server)))
+    microseconds = (_read_cpu_seconds(server) - before[0]) * 1e6
     return [Result("rate", result.rate, "req/s"), Result("CPU time", microseconds / result.requests, "us/request")]
 
 
