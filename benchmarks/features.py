@@ -51,7 +51,8 @@ def _measure_tenants(size: int) -> Iterator[_Cost]:
         requests = signer.sign_requests("Keystead.DescribeDomain", [{}] * _CALLS)
         describe = partial(send_requests, signer.port, requests, connections=1)
         yield _measure("DescribeDomain with {} keys", _CALLS, describe)
-        yield _measure("erase, one of {} tenants", _CALLS, lambda: [tenants.erase(name) for name in names[:_CALLS]])
+        eraser = library.connect(service, "eraser", ["erase"])
+        yield _measure("erase, one of {} tenants", _CALLS, lambda: [eraser.erase(name) for name in names[:_CALLS]])
 
 
 def _measure_files(size: int) -> Iterator[_Cost]:

@@ -94,13 +94,12 @@ def measure(options: Options) -> list[Figure]:
     return figures
 
 
-def connect(service: Service) -> Tenants:
-    """Return the library for a user with the jobs of an application."""
-    profile = service.data.with_name("shop.profile")
-    jobs = ("--job", "create", "--job", "encrypt", "--job", "decrypt", "--job", "erase")
-    grant = ("access", "grant", "shop", "--key", "tenant/*", *jobs, "--output", str(profile))
+def connect(service: Service, user: str = "shop", jobs: Sequence[str] = ("create", "encrypt", "decrypt")) -> Tenants:
+    """Return the library for a new user, by default with the jobs of an application."""
+    profile = service.data.with_name(f"{user}.profile")
+    grant = ("access", "grant", user, "--key", "tenant/*", *[f"--job={job}" for job in jobs], "--output", str(profile))
     run_keystead_command(*grant, "--data", str(service.data)).check_returncode()
-    session = botocore.session.Session(profile="shop")
+    session = botocore.session.Session(profile=user)
     session.set_config_variable("config_file", str(profile))
     with patch.dict(os.environ, AWS_ENDPOINT_URL_KMS=service.endpoint):  # whatever the shell has selected
         return Tenants(prefix="tenant/", session=boto3.Session(botocore_session=session))
