@@ -11,14 +11,14 @@ from typing import Annotated, Final
 import typer
 
 from keystead.cli.ignored_options import list_given_options
-from keystead.cli.options import DevicesOption, FingerprintOption, JsonOption, UpDataOption
+from keystead.cli.options import DevicesOption, FingerprintOption, NewDataOption, UpDataOption, resolve_data_directory
 from keystead.core.operations.quotas import MAX_KEYS_PER_ACCOUNT
 from keystead.errors import UsageError
 from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
 from keystead.host.config.host_settings import IDENTITY_PORT, STORAGE_PORT, TlsServerSettings
-from keystead.host.config.production import DeploymentLayout
+from keystead.host.config.production import STATE_DIRECTORY, DeploymentLayout
 from keystead.host.config.schema import KMIP_PORT
-from keystead.host.cores import ALL_CORES, MIN_MODULES_IN_NEW_DOMAIN
+from keystead.host.cores import ALL_CORES
 from keystead.host.data_directory import DEFAULT_DATA_DIRECTORY
 from keystead.output.result import Result
 
@@ -173,6 +173,9 @@ KmipTlsCert = Annotated[
 KmipTlsKey = Annotated[
     Path | None, typer.Option(help="Private key of the KMIP service, PEM, readable only by its user.")
 ]
+ReplaceAuthorityOption = Annotated[
+    bool, typer.Option("--replace-authority", help="Install a certificate even if clients do not trust it yet.")
+]
 StartOption = Annotated[bool, typer.Option("--start", help="Start the units, now and whenever the host boots.")]
 LINK_ADDRESS_OPTION: Final = typer.Option(
     metavar="HOST:PORT", help="Address at which other hosts reach this host's link, which listens on port 7601."
@@ -248,17 +251,62 @@ def grow_single_host(
     return grow_host(name, address, database, database_password_file)
 
 
+@app.command("apply")
+def apply_settings(
+    context: typer.Context,
+    *,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask before a change that cuts clients off.")] = False,
+    replace_authority: ReplaceAuthorityOption = False,
+    data: NewDataOption = DEFAULT_DATA_DIRECTORY,
+    root: RootOption = Path("/"),
+) -> Result:
+    """Apply this host's keystead.toml, and restart the services that need it."""
+    from keystead.admin.provision import existing_host, up_settings
+    from keystead.admin.provision.changes.apply import ApplyOptions, apply_file
+    from keystead.host.config.applied import locate_settings
+    from keystead.output.printing import TerminalDialog
+
+    data = _choose_data(context, data, root)
+    file = locate_settings(data).file
+    if file.parent != data:
+        root = file.parents[2]
+    elif "--root" not in list_given_options(context):
+        return up_settings.apply_settings(data, TerminalDialog(), dry_run=dry_run, yes=yes)
+    options = ApplyOptions(dry_run=dry_run, yes=yes, replaces_authority=replace_authority)
+    with existing_host.lock(root):
+        return apply_file(root, options, TerminalDialog())
+
+
+@app.command("show")
+def show_settings(
+    context: typer.Context, *, data: NewDataOption = DEFAULT_DATA_DIRECTORY, root: RootOption = Path("/")
+) -> Result:
+    """Print the settings in effect, and where each comes from."""
+    from keystead.admin.provision.changes import settings_report
+
+    return settings_report.show_settings(_choose_data(context, data, root))
+
+
+def _choose_data(context: typer.Context, data: Path, root: Path) -> Path:
+    return (
+        root / STATE_DIRECTORY.relative_to("/")
+        if "--root" in list_given_options(context)
+        else resolve_data_directory(context, data)
+    )
+
+
 @app.command("password")
 def update_database_password(
     file: Annotated[Path, typer.Argument(help="File with the new password of the database.")],
     *,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Update the database password of this host's services, after checking that the database accepts it."""
-    from keystead.admin.provision.database.database_password import replace_password
+    from keystead.admin.provision.changes import single_settings
+    from keystead.output.printing import TerminalDialog
 
-    raise typer.Exit(replace_password(root, file, as_json=as_json))
+    return single_settings.replace_password(root, file, TerminalDialog())
 
 
 @app.command("cores")
@@ -268,12 +316,12 @@ def set_core_count(
     ] = None,
     *,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
-    """Set the number of cores for front ends and authentication services. Takes effect when they restart."""
-    from keystead.admin.provision.changes.host_cores import set_cpu_core_count
+) -> Result:
+    """Set the number of cores for front ends and authentication services, and restart them."""
+    from keystead.admin.provision.changes import single_settings
+    from keystead.output.printing import TerminalDialog
 
-    raise typer.Exit(set_cpu_core_count(root, number or ALL_CORES, as_json=as_json))
+    return single_settings.set_core_count(root, number or ALL_CORES, TerminalDialog())
 
 
 @app.command("endpoint")
@@ -289,27 +337,24 @@ def change_endpoint(  # noqa: PLR0913, options of a command
     public_name: PublicName = "",
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
-    replace_authority: Annotated[
-        bool, typer.Option("--replace-authority", help="Install the certificate even if clients do not trust it yet.")
-    ] = False,
+    replace_authority: ReplaceAuthorityOption = False,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Change the address, port or TLS certificate for clients, and restart what serves them. Omitted settings stay."""
     from keystead.admin.provision.changes import host_endpoint
+    from keystead.output.printing import TerminalDialog
 
-    options = host_endpoint.EndpointOptions(
-        host=host,
-        port=port,
-        tls_names=tuple(tls_name or ()),
-        tls_cert=tls_cert,
-        tls_key=tls_key,
-        public_name=public_name,
-        identity_tls_cert=identity_tls_cert,
-        identity_tls_key=identity_tls_key,
-        replaces_authority=replace_authority,
-    )
-    raise typer.Exit(host_endpoint.change_endpoint(root, options, as_json=as_json))
+    options = {
+        "host": host,
+        "port": port,
+        "tls_names": tuple(tls_name or ()),
+        "tls_cert": tls_cert,
+        "tls_key": tls_key,
+        "public_name": public_name,
+        "identity_tls_cert": identity_tls_cert,
+        "identity_tls_key": identity_tls_key,
+    }
+    return host_endpoint.change_endpoint(root, options, TerminalDialog(), replaces_authority=replace_authority)
 
 
 @app.command("declare-encryption")
@@ -320,12 +365,12 @@ def declare_disk_encryption(
     *,
     withdraw: Annotated[bool, typer.Option("--withdraw", help="Take the declaration back.")] = False,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Declare that this host's disks and swap space are encrypted in a way that the host cannot see."""
-    from keystead.admin.provision.changes.disk_encryption import declare_encryption
+    from keystead.admin.provision.changes import single_settings
+    from keystead.output.printing import TerminalDialog
 
-    raise typer.Exit(declare_encryption(root, description, withdraws=withdraw, as_json=as_json))
+    return single_settings.declare_encryption(root, description, TerminalDialog(), withdraws=withdraw)
 
 
 @app.command("remove-operator-key")
@@ -336,12 +381,11 @@ def remove_operator_key(
         str, typer.Option(metavar="DIGEST", help="What sha256sum prints for the copy on another computer.")
     ],
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Delete an operator's key from this host, after testing that the copy is identical."""
     from keystead.admin.provision.changes import operator_keys
 
-    raise typer.Exit(operator_keys.remove_operator_key(root, file, copy_sha256, as_json=as_json))
+    return operator_keys.remove_operator_key(root, file, copy_sha256)
 
 
 def up(  # noqa: PLR0913, options of a command
@@ -552,6 +596,10 @@ def init(  # noqa: PLR0913, options of a command
             help="After a restore: take over the HSMs, backup target, audit archive and object store without asking.",
         ),
     ] = False,
+    settings: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Begin with the settings in this keystead.toml. Other options win."),
+    ] = None,
     bounded_history: BoundedHistoryOption = None,  # noqa: ARG001 - read from the given options
     quorum: Annotated[
         int | None,
@@ -623,12 +671,11 @@ def init(  # noqa: PLR0913, options of a command
         ),
     ] = None,
     start: StartOption = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Set up the first production host, on which each service runs as its own user."""
     from keystead.admin.provision.database.database_setup import select_database_url
+    from keystead.admin.provision.setup import chosen_settings
     from keystead.admin.provision.setup.compose_host import initialize_containers
-    from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup.host_options import HostOptions
     from keystead.admin.provision.setup.init import initialize_host
     from keystead.host.compose import has_shipped_file
@@ -640,10 +687,7 @@ def init(  # noqa: PLR0913, options of a command
         account_id=account_id,
         name=name,
         address=address or "",
-        modules=modules
-        or DEPLOYMENT_TARGETS[layout].choose_module_count(
-            len(device or ()), cores or ALL_CORES, MIN_MODULES_IN_NEW_DOMAIN
-        ),
+        modules=modules or 0,
         cores=cores or ALL_CORES,
         strict=strict,
         database=select_database_url(database, is_own=own_database),
@@ -673,7 +717,7 @@ def init(  # noqa: PLR0913, options of a command
         given=list_given_options(context),
     )
     initialize = initialize_containers if has_shipped_file() and root == Path("/") else initialize_host
-    raise typer.Exit(initialize(options, operator_key or (), credentials, as_json=as_json))
+    return initialize(chosen_settings.add_given_file(options, settings), operator_key or (), credentials)
 
 
 def join(  # noqa: PLR0913, options of a command
@@ -722,10 +766,8 @@ def join(  # noqa: PLR0913, options of a command
     database_password_file: PasswordFile = None,
     fingerprint: FingerprintOption = None,
     start: StartOption = False,
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Set up an additional host, and write its request to join the domain."""
-    from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
     from keystead.admin.provision.setup.host_options import HostOptions
     from keystead.admin.provision.setup.join_hosts import join_domain, read_invitation
 
@@ -737,8 +779,7 @@ def join(  # noqa: PLR0913, options of a command
         account_id=invited.account_id,
         name=name,
         address=address,
-        modules=modules
-        or DEPLOYMENT_TARGETS[layout].choose_module_count(len(device or ()), cores or ALL_CORES, minimum=1),
+        modules=modules or 0,
         cores=cores or ALL_CORES,
         strict=strict,
         database=database or invited.repository,
@@ -764,4 +805,4 @@ def join(  # noqa: PLR0913, options of a command
         start=start,
         given=list_given_options(context),
     )
-    raise typer.Exit(join_domain(options, invited, as_json=as_json))
+    return join_domain(options, invited)

@@ -1,16 +1,16 @@
 """``keystead host add-service``: adds an optional service to an existing production host."""
 
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
 from keystead.cli import host
-from keystead.cli.host import AuditKeep, IdentityTlsCert, IdentityTlsKey, RootOption
-from keystead.cli.ignored_options import list_given_options
-from keystead.cli.options import DEFAULT_REQUEST_LIFETIME, ExpiresOption, JsonOption, OutputOption, SignWithOption
+from keystead.cli.host import IdentityTlsCert, IdentityTlsKey, RootOption
+from keystead.cli.options import DEFAULT_REQUEST_LIFETIME, ExpiresOption, OutputOption, SignWithOption
 from keystead.host import service_names
-from keystead.host.config.common_schema import DEFAULT_AUDIT_RETENTION_DAYS
+from keystead.host.config.production import KEY_STORE_BACKENDS_FILE
+from keystead.output.result import Result
 
 app = typer.Typer(name="add-service", help="Set up and start another service on this host.", no_args_is_help=True)
 
@@ -18,38 +18,34 @@ app = typer.Typer(name="add-service", help="Set up and start another service on 
 @app.command("storage")
 def add_storage_service(
     *,
-    object_store: Annotated[str, typer.Option(metavar="URL", help="The S3-compatible store that holds the objects.")],
+    object_store: Annotated[
+        str | None,
+        typer.Option(
+            metavar="URL",
+            help="The S3-compatible store that holds the objects.",
+            show_default="the one in keystead.toml",
+        ),
+    ] = None,
     object_store_credentials: Annotated[
-        Path,
+        Path | None,
         typer.Option(
             metavar="FILE",
             resolve_path=True,
             help="File with two lines: the access key ID and the secret access key for that store.",
         ),
-    ],
+    ] = None,
     output: OutputOption = None,
     expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
     sign_with: SignWithOption = None,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Add the storage service, and write a change request for a quorum to approve."""
-    from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
-
-    approval = RequestOptions.from_arguments(output, expires, sign_with)
-    service = ServiceOptions(
-        service_name=service_names.STORAGE_SERVICE,
-        root=root,
-        object_store=object_store,
-        object_store_credentials=object_store_credentials,
-    )
-    raise typer.Exit(add_service(service, approval, as_json=as_json))
+    values = {"object_store": object_store, "object_store_credentials": object_store_credentials}
+    return _add(root, service_names.STORAGE_SERVICE, values, (output, expires, sign_with))
 
 
 @app.command("identity")
 def add_identity_service(
-    context: typer.Context,
     *,
     identity_tls_cert: IdentityTlsCert = None,
     identity_tls_key: IdentityTlsKey = None,
@@ -57,26 +53,14 @@ def add_identity_service(
     expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
     sign_with: SignWithOption = None,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Add the identity service (AWS STS and AWS IAM), and write a change request for a quorum to approve."""
-    from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
-
-    approval = RequestOptions.from_arguments(output, expires, sign_with)
-    service = ServiceOptions(
-        service_name=service_names.IDENTITY_SERVICE,
-        root=root,
-        identity_tls_cert=identity_tls_cert,
-        identity_tls_key=identity_tls_key,
-        given=list_given_options(context),
-    )
-    raise typer.Exit(add_service(service, approval, as_json=as_json))
+    values = {"identity": True, "identity_tls_cert": identity_tls_cert, "identity_tls_key": identity_tls_key}
+    return _add(root, service_names.IDENTITY_SERVICE, values, (output, expires, sign_with))
 
 
 @app.command("kmip")
-def add_kmip_service(  # noqa: PLR0913, options of a command
-    context: typer.Context,
+def add_kmip_service(
     *,
     kmip_port: host.KmipPort = None,
     kmip_tls_name: host.KmipTlsName = None,
@@ -86,26 +70,16 @@ def add_kmip_service(  # noqa: PLR0913, options of a command
     expires: ExpiresOption = DEFAULT_REQUEST_LIFETIME,
     sign_with: SignWithOption = None,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Add the KMIP service, and write a change request for a quorum to approve."""
-    from keystead.admin.domain.requests import RequestOptions
-    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
-
-    settings = host.parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=True)
-    approval = RequestOptions.from_arguments(output, expires, sign_with)
-    given = list_given_options(context)
-    service = ServiceOptions(service_name=service_names.KMIP_SERVICE, root=root, kmip=settings, given=given)
-    raise typer.Exit(add_service(service, approval, as_json=as_json))
+    kmip = host.parse_kmip_options(kmip_port, kmip_tls_name, kmip_tls_cert, kmip_tls_key, is_enabled=True)
+    return _add(root, service_names.KMIP_SERVICE, {"kmip": kmip}, (output, expires, sign_with))
 
 
 @app.command("events")
-def add_audit_event_reader(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
+def add_audit_event_reader(*, root: RootOption = Path("/")) -> Result:
     """Add the event reader, so that accounts can look up who used their keys. Restarts the modules one at a time."""
-    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
-
-    service = ServiceOptions(service_name=service_names.EVENT_READER_SERVICE, root=root, events=True)
-    raise typer.Exit(add_service(service, None, as_json=as_json))
+    return _add(root, service_names.EVENT_READER_SERVICE, {"events": True})
 
 
 @app.command("fetcher")
@@ -116,20 +90,13 @@ def add_issuer_key_fetcher(
         typer.Option(metavar="HOST", help="Allow fetching identity provider keys from this host. Can be repeated."),
     ],
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Add the service that downloads identity providers' public keys. Restarts the authentication service."""
-    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
-
-    service = ServiceOptions(
-        service_name=service_names.JWKS_FETCHER_SERVICE, root=root, issuer_hosts=tuple(issuer_host)
-    )
-    raise typer.Exit(add_service(service, None, as_json=as_json))
+    return _add(root, service_names.JWKS_FETCHER_SERVICE, {"issuer_hosts": tuple(issuer_host)})
 
 
 @app.command("audit")
 def add_audit_archiver(
-    context: typer.Context,
     *,
     audit_archive: Annotated[
         list[str],
@@ -138,28 +105,29 @@ def add_audit_archiver(
             help="Copy the audit trails to this directory, s3://BUCKET/PREFIX or syslog+tls://HOST. Can be repeated.",
         ),
     ],
-    audit_keep: AuditKeep = DEFAULT_AUDIT_RETENTION_DAYS,
+    audit_keep: Annotated[
+        int | None,
+        typer.Option(min=0, metavar="DAYS", help="Days to keep archived audit files on this disk.", show_default="30"),
+    ] = None,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Add the audit trail archiver. Restarts the authentication service, and the modules one at a time."""
-    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
-
-    service = ServiceOptions(
-        service_name=service_names.AUDIT_ARCHIVER_SERVICE,
-        root=root,
-        audit_archives=tuple(audit_archive),
-        audit_keep=audit_keep,
-        given=list_given_options(context),
-    )
-    raise typer.Exit(add_service(service, None, as_json=as_json))
+    values = {"audit_archives": tuple(audit_archive), "audit_keep": audit_keep}
+    return _add(root, service_names.AUDIT_ARCHIVER_SERVICE, values)
 
 
 @app.command("keystores")
-def add_key_store_service(*, root: RootOption = Path("/"), as_json: JsonOption = False) -> None:
+def add_key_store_service(*, root: RootOption = Path("/")) -> Result:
     """Add the key store service, configured in /etc/keystead/key-stores.toml. Dependent services restart one by one."""
-    from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
+    return _add(root, service_names.KEY_STORE_SERVICE, {"key_stores": KEY_STORE_BACKENDS_FILE})
 
-    raise typer.Exit(
-        add_service(ServiceOptions(service_name=service_names.KEY_STORE_SERVICE, root=root), None, as_json=as_json)
-    )
+
+def _add(
+    root: Path, service: str, values: dict[str, Any], request: tuple[Path | None, str, list[Path] | None] | None = None
+) -> Result:
+    from keystead.admin.domain.requests import RequestOptions
+    from keystead.admin.provision.changes.add_service import add_service
+    from keystead.output.printing import TerminalDialog
+
+    approval = None if request is None else RequestOptions.from_arguments(*request)
+    return add_service(root, service, values, approval, TerminalDialog())

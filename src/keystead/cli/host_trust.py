@@ -7,7 +7,7 @@ import typer
 
 from keystead.cli.host import RootOption
 from keystead.cli.host_admission import RemoteCommandOption, SshOption
-from keystead.cli.options import JsonOption
+from keystead.output.result import Result
 
 HostsArgument = Annotated[
     list[str] | None,
@@ -25,12 +25,11 @@ def add_certificates(
     *,
     kmip: Annotated[bool, typer.Option("--kmip", help="Also add them to the file for KMIP clients.")] = False,
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Add your own certificate authority, or another host's trust file, to this host's trust file."""
     from keystead.admin.provision.changes import trust_commands
 
-    raise typer.Exit(trust_commands.add_certificates(root, file, is_for_kmip=kmip, as_json=as_json))
+    return trust_commands.add_certificates(root, file, is_for_kmip=kmip)
 
 
 @app.command("share")
@@ -40,12 +39,11 @@ def share_certificates(
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Give every host one trust file that covers all of them. No certificate changes."""
     from keystead.admin.provision.changes.trust_commands import Targets, run_step
 
-    raise typer.Exit(run_step("share", Targets.from_options(root, hosts, ssh, remote_command), as_json=as_json))
+    return run_step("share", Targets.from_options(root, hosts, ssh, remote_command))
 
 
 @app.command("renew")
@@ -58,13 +56,12 @@ def renew_certificates(
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Step 1 of 3: create the next certificates, and add them to the trust file."""
     from keystead.admin.provision.changes.trust_commands import Targets, run_step
 
     targets = Targets.from_options(root, hosts, ssh, remote_command)
-    raise typer.Exit(run_step("renew", targets, tls_name or (), as_json=as_json))
+    return run_step("renew", targets, tls_name or ())
 
 
 @app.command("switch")
@@ -75,13 +72,12 @@ def switch_certificates(
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Step 2 of 3: present the next certificates, once all clients have the new trust file."""
     from keystead.admin.provision.changes.trust_commands import Targets, run_step
 
     targets = Targets.from_options(root, hosts, ssh, remote_command)
-    raise typer.Exit(run_step("switch", targets, confirmed=yes, as_json=as_json))
+    return run_step("switch", targets, confirmed=yes)
 
 
 @app.command("retire")
@@ -91,9 +87,8 @@ def retire_certificates(
     ssh: SshOption = "ssh",
     remote_command: RemoteCommandOption = "keystead",
     root: RootOption = Path("/"),
-    as_json: JsonOption = False,
-) -> None:
+) -> Result:
     """Step 3 of 3: remove what is no longer used from the trust file."""
     from keystead.admin.provision.changes.trust_commands import Targets, run_step
 
-    raise typer.Exit(run_step("retire", Targets.from_options(root, hosts, ssh, remote_command), as_json=as_json))
+    return run_step("retire", Targets.from_options(root, hosts, ssh, remote_command))

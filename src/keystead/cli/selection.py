@@ -47,7 +47,7 @@ def _choose_data_directory(line: CommandLine, row: Command) -> Path | None:
     """Return the directory that advice has to name; None if commands find it by themselves."""
     named = line.get("--data") or os.environ.get("KEYSTEAD_DATA")
     data = Path(named) if named else None
-    if row.is_for_production:
+    if row.is_for_production or line.has("--root"):
         if row.name not in {"init", "join"} and not line.has("--root"):
             shell_selection.check_host_command(row)
         data = _select_production_host(line.get("--root"), data or shell_selection.read_shell_selection())

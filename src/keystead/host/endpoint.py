@@ -129,7 +129,7 @@ def write_credentials(data: Path, credentials: RootCredentials) -> None:
 def read_endpoint_file(data: Path) -> Endpoint:
     """Return the host's endpoints; raises NotFoundError if Keystead was never started in this directory.
 
-    Those of a production host follow its configuration, which operators may have edited.
+    Those of a production host follow its configuration and its certificates.
     """
     recorded = _read_json_file(data / RUN_DIRECTORY / _ENDPOINT_FILE, data, Endpoint)
     configuration = production.find_configuration_directory(data)
@@ -144,13 +144,16 @@ def read_endpoint_file(data: Path) -> Endpoint:
 def derive_from_configuration(recorded: Endpoint, directory: Path) -> Endpoint:
     """Return the endpoints that the files in a configuration directory describe; raises OperatorError."""
     root = directory.parents[1]
-    front_end = toml_io.load(directory / f"{FRONT_END_SERVICE}.toml", schema.CryptographyConfiguration)
+    front_end = toml_io.load(
+        production.locate_configuration(directory, FRONT_END_SERVICE), schema.CryptographyConfiguration
+    )
     url = _derive_url(FRONT_END_SERVICE, front_end, recorded.url, root)
     storage = identity = ""
-    if presence.exists(file := directory / f"{STORAGE_SERVICE}.toml"):
+    if presence.exists(file := production.locate_configuration(directory, STORAGE_SERVICE)):
         storage_server = toml_io.load(file, schema.StorageConfiguration)
         storage = _derive_url(STORAGE_SERVICE, storage_server, recorded.storage or url, root)
-    if presence.exists(file := directory / f"{IDENTITY_SERVICE}.toml") and not compose.is_unused(IDENTITY_SERVICE):
+    file = production.locate_configuration(directory, IDENTITY_SERVICE)
+    if presence.exists(file) and not compose.is_unused(IDENTITY_SERVICE):
         identity_server = toml_io.load(file, schema.IdentityConfiguration)
         identity = _derive_url(IDENTITY_SERVICE, identity_server, recorded.identity or url, root)
     ca_bundle = _choose_trust_file(directory, root / front_end.tls_cert.lstrip("/")) if front_end.tls_cert else ""

@@ -19,7 +19,7 @@ from keystead.admin.domain.requests import (
     request_module_removal,
 )
 from keystead.admin.provision.changes.add_module import start_module, take_module_down
-from keystead.admin.provision.changes.add_service import find_host_name
+from keystead.admin.provision.existing_host import find_operator_name
 from keystead.admin.provision.module_retirement import destroy_sealing_key
 from keystead.admin.provision.setup.production_host import lock_state_directory
 from keystead.core.domain.state import DomainState, Member, MemberRole, compute_module_fingerprint
@@ -153,7 +153,7 @@ def remove_module(data: Path, name: str, options: RequestOptions) -> Result:
     is_production = endpoint.is_production_directory(source.data)
     if not is_production:
         safe_paths.require_own_directory(source.data)
-    host = find_host_name(source.data, state) if is_production else ""
+    host = find_operator_name(source.data, state, service_names.HOST_LINK_SERVICE) if is_production else ""
     local_name = name.removeprefix(f"{host}-") if host else name
     is_local = local_name in read_module_list(source.data)
     if _is_member(state, name):

@@ -59,6 +59,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError, PeerUnavailable, Refusal, RepositoryError
 from keystead.host import builtin_database, data_directory, service_names
 from keystead.host.advice import get_layout
+from keystead.host.config.applied import read_declarations
 from keystead.host.data_directory import OBJECT_STORE_DIRECTORY
 from keystead.host.endpoint import (
     SEPARATE_USERS_ISOLATION,
@@ -68,7 +69,6 @@ from keystead.host.endpoint import (
     read_endpoint_file,
 )
 from keystead.host.layout import LayoutName
-from keystead.host.setup_record import read_setup_record
 from keystead.host.system import HostClock, HostDisk
 from keystead.host.volume_monitor import VolumeMonitor
 from keystead.identifiers import KeyId
@@ -321,7 +321,7 @@ async def collect_facts(data: Path, endpoint: Endpoint | None = None, pods: Serv
             machine_warning=find_machine_warning(directory),
             full_object_store=_find_full_object_store(directory),
             missing=list(readiness.find_missing_items(directory, endpoint, has_proved_backup=has_proved_backup)),
-            declared_disk_encryption=read_setup_record(directory).disk_encryption,
+            declared_disk_encryption=read_declarations(directory).disk_encryption,
             clock=clock,
             schedule=None if services.domain is None else await read_schedule(),
             ending_keys=await _read_ending_keys() if services.domain is not None and database.error is None else {},

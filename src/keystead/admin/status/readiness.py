@@ -10,6 +10,7 @@ from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision.changes import disk_encryption, operator_keys
+from keystead.admin.provision.changes.settings_report import find_settings_problems
 from keystead.admin.provision.setup import root_key
 from keystead.admin.provision.setup.archive_directories import list_archive_directories
 from keystead.admin.status.weak_trust import find_weak_trust
@@ -17,14 +18,15 @@ from keystead.errors import OperatorError, PeerUnavailable
 from keystead.host import compose, service_names, volumes
 from keystead.host.advice import format_command
 from keystead.host.config import production
+from keystead.host.config.applied import read_declarations
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import format_compose_command
-from keystead.host.setup_record import read_setup_record
 from keystead.primitives import presence
 
 
 def find_missing_items(data: Path, endpoint: Endpoint, *, has_proved_backup: bool) -> Iterator[Finding]:
-    """Yield the items that the host of an absolute data directory lacks; none unless it is a production host."""
+    """Yield the items that the host of an absolute data directory lacks. Most concern only a production host."""
+    yield from find_settings_problems(data)
     configuration = production.find_configuration_directory(data)
     if endpoint.isolation != SEPARATE_USERS_ISOLATION or configuration is None:
         return
@@ -108,7 +110,7 @@ def _find_operator_keys(data: Path, root: Path) -> Iterator[Finding]:
 
 def _find_root_access_keys(data: Path) -> Iterator[Finding]:
     """Yield the files that ``keystead init`` writes beside the operator's key, if they undo the disk's encryption."""
-    for directory in {Path(key).parent for key in read_setup_record(data).operator_keys}:
+    for directory in {Path(key).parent for key in read_declarations(data).operator_keys}:
         for file in root_key.list_files(directory):
             if volumes.is_outside_encryption(file, data):
                 yield Finding(

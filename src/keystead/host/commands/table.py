@@ -106,6 +106,8 @@ _ROWS: Final = (
     Command("host add-service fetcher", PRODUCTION, CHANGES, ONE, NO_CLUSTER, MIGRATED, RARE, EAGER),
     Command("host add-service audit", PRODUCTION, CHANGES, ONE, NO_CLUSTER, ORIGINAL, RARE, EAGER),
     Command("host add-service keystores", PRODUCTION, CHANGES, ONE, NO_CLUSTER, MIGRATED, RARE, EAGER),
+    Command("host apply", DATA, CHANGES, SHARED, NO_CLUSTER, MIGRATED, RARE, EAGER),
+    Command("host show", DATA, READS, SHARED, NO_CLUSTER, ANY_DATA, RARE, EAGER),
     Command("host endpoint", PRODUCTION, CHANGES, ONE, NO_CLUSTER, MIGRATED, RARE, EAGER),
     Command("host trust add", PRODUCTION, CHANGES, ONE, NO_CLUSTER, MIGRATED, RARE, EAGER),
     Command("host trust share", PRODUCTION, CHANGES, ONE, NO_CLUSTER, MIGRATED, RARE, EAGER),

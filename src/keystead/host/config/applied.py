@@ -15,13 +15,13 @@ import msgspec
 from keystead.errors import FormatError, OperatorError
 from keystead.host.config import production, toml_io
 from keystead.host.config.host_settings import HostSettings
+from keystead.host.config.production import APPLIED_DIRECTORY as APPLIED_DIRECTORY  # noqa: PLC0414 - part of the record
 from keystead.host.config.settings_file import SETTINGS_FILE, decode_path, format_value
 from keystead.host.data_directory import RUN_DIRECTORY
 from keystead.host.system import HostDisk
 from keystead.primitives import presence
 
-APPLIED_DIRECTORY: Final = "applied"
-_RECORD_FILE: Final = "settings.json"
+RECORD_FILE: Final = "settings.json"
 _SAVED_MARK: Final = ".edited-"
 _HEADER: Final = f"# Generated from {SETTINGS_FILE}. Change settings there: a start saves an edit of this file aside.\n"
 
@@ -46,25 +46,44 @@ def read_applied_settings(data: Path) -> HostSettings | None:
     return read_record(locate_settings(data).generated, HostSettings)
 
 
+def read_declarations(data: Path) -> HostSettings:
+    """Return the applied settings for a check that goes on without them, with the defaults if they cannot be read."""
+    try:
+        return read_applied_settings(data) or HostSettings()
+    except OperatorError:  # a finding of its own
+        return HostSettings()
+
+
 def read_record[Settings: HostSettings](generated: Path, kind: type[Settings]) -> Settings | None:
     """Return the applied settings, with the facts that a subclass adds; raises OperatorError."""
-    content = HostDisk(generated / APPLIED_DIRECTORY).read(_RECORD_FILE)
+    content = HostDisk(generated / APPLIED_DIRECTORY).read(RECORD_FILE)
     try:
         return None if content is None else msgspec.json.decode(content, type=kind, dec_hook=decode_path)
     except msgspec.DecodeError as error:
-        path = generated / APPLIED_DIRECTORY / _RECORD_FILE
+        path = generated / APPLIED_DIRECTORY / RECORD_FILE
         raise OperatorError(f"{path} is damaged: {error}", "remove it, and run the command again") from None
 
 
 def write_record(generated: Path, settings: HostSettings) -> None:
     """Record the settings as applied. Do this last, so that an interrupted change can be repeated."""
-    content = msgspec.json.encode(settings, enc_hook=str)
-    _open_copies(generated).write(_RECORD_FILE, msgspec.json.format(content))
+    _open_copies(generated).write(RECORD_FILE, encode_record(settings))
+
+
+def encode_record(settings: HostSettings) -> bytes:
+    """Return the content of the record."""
+    return msgspec.json.format(msgspec.json.encode(settings, enc_hook=str))
+
+
+def fill_fixed_settings(chosen: HostSettings, current: HostSettings) -> HostSettings:
+    """Return the settings of a file, which need not repeat the region and the account."""
+    return msgspec.structs.replace(
+        chosen, region=chosen.region or current.region, account_id=chosen.account_id or current.account_id
+    )
 
 
 def has_record(generated: Path) -> bool:
     """Whether any settings were applied."""
-    return presence.exists(generated / APPLIED_DIRECTORY / _RECORD_FILE)
+    return presence.exists(generated / APPLIED_DIRECTORY / RECORD_FILE)
 
 
 def is_generated(file: Path) -> bool:

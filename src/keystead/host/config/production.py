@@ -23,6 +23,8 @@ from keystead.host.config.toml_io import load
 from keystead.primitives import presence
 
 CONFIGURATION_DIRECTORY: Final = Path("/etc/keystead")
+APPLIED_DIRECTORY: Final = "applied"
+"""Beside the generated files: the last applied settings, and those files as they were written (see ``applied``)."""
 HOSTS_FILE: Final = CONFIGURATION_DIRECTORY / "hosts.toml"
 """Lists the other hosts of the domain (see ``other_hosts``)."""
 STATE_DIRECTORY: Final = Path("/var/lib/keystead")
@@ -218,6 +220,8 @@ class ProductionSettings(HostSettings, frozen=True, kw_only=True):
     """Host name by which clients reach the services."""
     metrics_host: str = "127.0.0.1"
     """Address at which the metrics exporter listens."""
+    has_units: bool = True
+    """Whether systemd runs the services, and so needs drop-ins."""
 
     @property
     def has_own_database(self) -> bool:
@@ -244,9 +248,15 @@ def find_configuration_directory(data: Path) -> Path | None:
     )
 
 
+def locate_configuration(directory: Path, service: str) -> Path:
+    """Return the file with a service's configuration as it was applied, or else as an operator has written it."""
+    copy = directory / APPLIED_DIRECTORY / f"{service}.toml"
+    return copy if presence.exists(copy) else directory / copy.name
+
+
 def load_configurations(directory: Path, services: Iterable[str]) -> dict[str, Any]:
-    """Return the configurations of those of the services that have one; raises OperatorError."""
-    files = {name: directory / f"{name}.toml" for name in services}
+    """Return the configurations in effect of those of the services that have one; raises OperatorError."""
+    files = {name: locate_configuration(directory, name) for name in services}
     return {
         name: load(file, SERVICES[name.partition("-")[0]].schema)
         for name, file in files.items()

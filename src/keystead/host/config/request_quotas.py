@@ -23,7 +23,7 @@ def parse_options(options: Iterable[str]) -> dict[str, float]:
             raise UsageError(
                 f"{rate!r} is not a rate for {name}", f"write NAME=RATE, such as CreateKey=20; {_DOCUMENTATION_HINT}"
             ) from None
-    _check_rates(configured)
+    check_rates(configured)
     return configured
 
 
@@ -32,7 +32,7 @@ def compute_rates(configured: Mapping[str, float], front_ends: int = 1) -> dict[
 
     Raises UsageError for an unknown name or an invalid rate.
     """
-    _check_rates(configured)
+    check_rates(configured)
     return {
         name: _choose_rate(configured, name, default) / front_ends for name, default in _load_default_rates().items()
     }
@@ -40,13 +40,13 @@ def compute_rates(configured: Mapping[str, float], front_ends: int = 1) -> dict[
 
 def compute_rate_of_shared_quota(configured: Mapping[str, float], quota: str) -> float:
     """Return the rate limit of a quota that several operations share; raises UsageError for an invalid quota."""
-    _check_rates(configured)
+    check_rates(configured)
     return _choose_rate(configured, quota, SHARED_QUOTA_RATES[quota])
 
 
 def compute_sts_and_iam_rate_limits(configured: Mapping[str, float]) -> dict[str, float]:
     """Return the rates of the AWS STS and AWS IAM quotas; raises UsageError for an invalid quota."""
-    _check_rates(configured)
+    check_rates(configured)
     return {name: _choose_rate(configured, name, default) for name, default in IDENTITY_RATES.items()}
 
 
@@ -54,7 +54,8 @@ def _choose_rate(configured: Mapping[str, float], quota: str, default: float) ->
     return configured.get(quota, configured.get(ALL_QUOTAS, default))
 
 
-def _check_rates(configured: Mapping[str, float]) -> None:
+def check_rates(configured: Mapping[str, float]) -> None:
+    """Raise UsageError for an unknown quota or an invalid rate."""
     for name, rate in configured.items():
         if name != ALL_QUOTAS and name not in IDENTITY_RATES and name not in _load_default_rates():
             raise UsageError(f"there is no request quota {name}", _DOCUMENTATION_HINT)

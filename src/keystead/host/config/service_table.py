@@ -395,10 +395,6 @@ class Service(msgspec.Struct, frozen=True):
     """Whether the containers layout creates a directory for its sockets even if the service is not enabled."""
     is_per_region: bool = False
     """Whether ``keystead up`` runs it once for each region, instead of once for the host."""
-    dependents: tuple[str, ...] = ()
-    """Services that ``add-service`` restarts, in order, because they learn about this service only at startup."""
-    option_field: str = ""
-    """The field of its configuration that is set by its option of ``keystead host add-service``."""
 
     @property
     def user(self) -> str:
@@ -438,12 +434,6 @@ _SERVICE_DEFINITIONS: Final = (
         publishes_key=True,
         has_state=True,
         is_per_region=True,
-        dependents=(
-            service_names.AUTHENTICATION_SERVICE,
-            service_names.FRONT_END_SERVICE,
-            service_names.STORAGE_SERVICE,
-            service_names.SECURITY_MODULE,
-        ),
     ),
     Service(
         service_names.AUDIT_ARCHIVER_SERVICE,
@@ -455,8 +445,6 @@ _SERVICE_DEFINITIONS: Final = (
         has_state=True,
         has_container=False,
         is_per_region=True,
-        dependents=(service_names.AUTHENTICATION_SERVICE, service_names.SECURITY_MODULE),
-        option_field="destinations",
     ),
     Service(
         service_names.EVENT_READER_SERVICE,
@@ -467,7 +455,6 @@ _SERVICE_DEFINITIONS: Final = (
         socket_group_id=7625,
         has_state=True,
         is_per_region=True,
-        dependents=(service_names.SECURITY_MODULE,),
     ),
     Service(
         service_names.AUTHENTICATION_SERVICE,
@@ -495,7 +482,6 @@ _SERVICE_DEFINITIONS: Final = (
         uses_database=True,
         has_state=True,
         has_container=False,
-        option_field="object_store",
     ),
     Service(
         service_names.IDENTITY_SERVICE,
@@ -504,7 +490,6 @@ _SERVICE_DEFINITIONS: Final = (
         user_id=7623,
         permission="identify",
         has_state=True,
-        option_field="tls_cert",
     ),
     Service(
         service_names.KMIP_SERVICE,
@@ -517,7 +502,6 @@ _SERVICE_DEFINITIONS: Final = (
         uses_database=True,
         has_state=True,
         has_container=False,
-        option_field="tls_cert",
     ),
     Service(
         service_names.JWKS_FETCHER_SERVICE,
@@ -526,8 +510,6 @@ _SERVICE_DEFINITIONS: Final = (
         configure=configure_jwks_fetcher,
         user_id=7626,
         socket_group_id=7627,
-        dependents=(service_names.AUTHENTICATION_SERVICE,),
-        option_field="hosts",
     ),
     Service(
         service_names.HOST_LINK_SERVICE,

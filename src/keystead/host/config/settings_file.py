@@ -2,7 +2,7 @@
 
 import re
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -85,6 +85,8 @@ def convert_settings(values: Mapping[str, Any]) -> HostSettings:
     _check_certificate("identity_", settings.identity_tls_cert, settings.identity_tls_key, ())
     if settings.kmip:
         _check_certificate("kmip.", settings.kmip.tls_cert, settings.kmip.tls_key, settings.kmip.tls_names)
+    if settings.database is not None and re.search(r"://[^/@]*:[^/@]*@|[?&](ssl)?password=", settings.database):
+        raise UsageError("the URL in database has a password", "put it into a file, and name that in database_password")
     if not settings.host.strip():
         raise UsageError("host is empty", "give an address of this host, or 0.0.0.0 for all of them")
     return settings
@@ -116,7 +118,10 @@ def _check_certificate(prefix: str, certificate: Path | None, key: Path | None, 
 
 def flatten_settings(settings: HostSettings) -> dict[tuple[str, ...], Any]:
     """Return each setting that has a value, as TOML has it, by its path. A subclass's own fields are left out."""
-    values = msgspec.to_builtins(settings.to_settings_dict(), enc_hook=str)
+    return _flatten(msgspec.to_builtins(settings.to_settings_dict(), enc_hook=str))
+
+
+def _flatten(values: Mapping[str, Any]) -> dict[tuple[str, ...], Any]:
     flat: dict[tuple[str, ...], Any] = {}
     for name, value in values.items():
         if name == "overrides":
@@ -142,6 +147,11 @@ def format_value(path: tuple[str, ...], value: object) -> str:
     if value == {}:
         return "on"
     return "(hidden)" if path[-1] in _HIDDEN_VALUES else format_fields({"_": value}).removeprefix("_ = ").rstrip("\n")
+
+
+def hide_secret(path: tuple[str, ...], value: object) -> object:
+    """Return the value of a setting for JSON output, unless it may contain a password."""
+    return "(hidden)" if value and path[-1] in _HIDDEN_VALUES else value
 
 
 def edit_text(text: str | None, after: HostSettings) -> str:
@@ -182,22 +192,25 @@ def _insert_setting(text: str, name: str, line: str) -> str:
     return text[: example.start()] + line + text[example.end() :] if example else line + text
 
 
-def write_settings_file(file: Path, settings: HostSettings) -> bool:
-    """Create a settings file, or change its lines that differ. Return whether it changed; raises OperatorError."""
-    disk = HostDisk(file.parent, public=True)
-    content = disk.read(file.name)
+def plan_edit(file: Path, settings: HostSettings) -> str | None:
+    """Return the text with which a file has these settings; None if it has them already. Raises OperatorError."""
+    content = HostDisk(file.parent).read(file.name)
     if content is not None and not list_changes(parse_settings(content, file), settings):
-        return False
+        return None
     text = edit_text(None if content is None else decode_text(content), settings)
     if unwritten := list_changes(parse_settings(text.encode(), file), settings):
         lines = "; ".join(change.describe() for change in unwritten)
         raise OperatorError(f"cannot edit {file}, because of its layout", f"make this change yourself: {lines}")
-    disk.write(file.name, text.encode())
-    return True
+    return text
 
 
-def iter_chosen_paths(file: Path) -> Iterator[tuple[str, ...]]:
-    """Yield the path of each setting that a valid file names, even if it has its default value."""
-    for name, value in parse_toml(read_content(file)).items():
-        yield (name,)
-        yield from ((name, field) for field in (value if name == "kmip" else ()))
+def write_settings_file(file: Path, settings: HostSettings) -> bool:
+    """Create a settings file, or change its lines that differ. Return whether it changed; raises OperatorError."""
+    if (text := plan_edit(file, settings)) is not None:
+        HostDisk(file.parent, public=True).write(file.name, text.encode())
+    return text is not None
+
+
+def list_named(file: Path) -> set[tuple[str, ...]]:
+    """Return the path of each setting that a valid file names, even with its default value."""
+    return set(_flatten(parse_toml(read_content(file))))

@@ -41,7 +41,23 @@ def make_host(name: str, *options: str) -> Path:
 
 
 def read_configurations(root: Path) -> dict[str, Any]:
-    return {path.stem: tomllib.loads(path.read_text()) for path in (root / "etc/keystead").glob("*.toml")}
+    return {
+        path.stem: tomllib.loads(path.read_text())
+        for path in (root / "etc/keystead").glob("*.toml")
+        if path.stem != "keystead"
+    }
+
+
+def edit_settings(root: Path, lines: str) -> None:
+    """Add lines to a host's settings file: settings at its beginning, and tables at its end."""
+    file = root / "etc/keystead/keystead.toml"
+    file.write_text(f"{file.read_text()}{lines}\n" if lines.startswith("[") else f"{lines}\n{file.read_text()}")
+
+
+def apply_settings(root: Path, lines: str = "", *options: str) -> int:
+    if lines:
+        edit_settings(root, lines)
+    return run_cli(["host", "apply", "--root", str(root), *options])
 
 
 def read_all(root: Path) -> dict[Path, bytes]:

@@ -432,7 +432,7 @@ def skip_production_steps() -> Iterator[Finding]:
         supply(readiness.disk_encryption.volumes, list_unencrypted=["DATA"]),
         supply(readiness, read_domain=SimpleNamespace(state=None)),
         supply(readiness.operator_keys, list_keys_on_host=["FILE"]),
-        supply(readiness, read_setup_record=SimpleNamespace(operator_keys=["operator_key"])),
+        supply(readiness, read_declarations=SimpleNamespace(operator_keys=["operator_key"])),
         supply(readiness.root_key, list_files=["FILE"]),
         supply(readiness.volumes, is_outside_encryption=True),
         supply(weak_trust, list_signing_certificates=["FILE"], list_files_with_unverified_database=["FILE"]),

@@ -5,17 +5,16 @@ Certificates are replaced in three steps, so that clients can be updated in betw
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import service_files, service_restarts
+from keystead.admin.provision.changes import apply, service_files, service_restarts
 from keystead.admin.provision.setup.certificate_choice import issue_pairs, plan_pairs
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError
 from keystead.host import certificate_store
 from keystead.host.advice import SHARING_WITHOUT_SSH, format_command, format_remote_command
 from keystead.host.certificate_store import HTTPS_SERVICES, Certificates, Trust
-from keystead.host.config import production
-from keystead.host.config.reconfigure import reconfigure
 from keystead.host.service_names import FRONT_END_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
 from keystead.host.system import HostClock
 from keystead.host.terminal import print_message
@@ -118,12 +117,22 @@ def _read_generated_servers(root: Path) -> set[str]:
 
 
 def _install_pairs(root: Path, pairs: Mapping[str, KeyPair]) -> None:
-    current = existing_host.read_configurations(root)
-    for service in sorted(_read_generated_servers(root) & pairs.keys()):
+    """Install pairs, and write their names into the settings."""
+    servers, settings = _read_generated_servers(root) & pairs.keys(), existing_host.read_settings(root)
+    for service in sorted(servers):
         service_files.install_pair(root, service, pairs[service])
-        certificate = str(production.locate_public_certificate(service))
-        if current[service].tls_cert != certificate:  # a storage service that shared the front end's certificate
-            service_files.write_configurations(
-                root, current, reconfigure(current, {service: {"tls_cert": certificate}})
-            )
-            service_restarts.restart_services(root, [service])
+    values: dict[str, Any] = {}
+    if (
+        settings.tls_names
+        and FRONT_END_SERVICE in servers
+        and {*pairs[FRONT_END_SERVICE].names} != {*settings.tls_names}
+    ):
+        values["tls_names"] = pairs[FRONT_END_SERVICE].names
+    storage = settings.overrides.get(STORAGE_SERVICE, {})
+    if STORAGE_SERVICE in servers and "tls_cert" in storage:  # it shared the front end's certificate
+        kept = {field: value for field, value in storage.items() if field != "tls_cert"}
+        values["overrides"] = settings.overrides | {STORAGE_SERVICE: kept}
+    if values:
+        apply.record_values(root, **values)
+    if "overrides" in values:
+        service_restarts.restart_services(root, [STORAGE_SERVICE])

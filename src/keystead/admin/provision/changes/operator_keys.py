@@ -14,9 +14,10 @@ from keystead.core.text import MAX_FILE_BYTES
 from keystead.errors import ForbiddenError, NotFoundError, OperatorError, Refusal
 from keystead.host import safe_paths, service_names
 from keystead.host.advice import format_command
-from keystead.host.setup_record import read_setup_record
+from keystead.host.config.applied import read_declarations
 from keystead.host.system import fsync_directory
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import ExitStatus
+from keystead.output.result import Remark, Result
 from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 
@@ -35,7 +36,7 @@ def find_operator_of_key(path: Path, state: DomainState) -> Operator | None:
 def list_keys_on_host(data: Path, state: DomainState, root: Path) -> list[Path]:
     """Return the key files that are where ``keystead init`` put them, or where the guides have operators put them."""
     candidates = [
-        *map(Path, read_setup_record(data).operator_keys),
+        *read_declarations(data).operator_keys,
         data / service_names.locate_operator_key(service_names.FIRST_HUMAN_OPERATOR_NAME),
         root / "root" / "operator_key",
         *(root / "root" / operator.name for operator in state.operators),
@@ -43,12 +44,16 @@ def list_keys_on_host(data: Path, state: DomainState, root: Path) -> list[Path]:
     return [path for path in dict.fromkeys(candidates) if find_operator_of_key(path, state) is not None]
 
 
-def remove_operator_key(root: Path, path: Path, digest_of_copy: str, *, as_json: bool) -> int:
+def remove_operator_key(root: Path, path: Path, digest_of_copy: str) -> Result:
     """Delete an operator's key file if a copy has the same SHA-256 digest; raises OperatorError."""
     data = existing_host.find_state_directory(root)
     if not presence.exists(path):
+        if path.absolute() in read_declarations(data).operator_keys:  # so the name is no typo
+            report = {"removed": str(path), "operator": None}
+            return Result(report=report, changed=False, lines=[f"{path} is already gone"])
         raise NotFoundError(
-            f"there is no file {path}", f"{format_command('status')} lists the operators' keys on this host"
+            f"there is no file {path}, so it may be gone already",
+            f"{format_command('status')} lists the operators' keys on this host",
         )
     if presence.is_symlink(path):
         raise ForbiddenError(f"{path} is a symbolic link, which may lead to the copy", "name the key file itself")
@@ -70,15 +75,16 @@ def remove_operator_key(root: Path, path: Path, digest_of_copy: str, *, as_json:
         )
     has_other_links = path.stat().st_nlink > 1
     _overwrite_and_delete(path, len(content))
-    if has_other_links:
-        print_message(
-            f"the key is still on this host, because {path} had another hard link", "move that file to another computer"
-        )
-    if as_json:
-        print_json({"removed": str(path), "operator": operator.name})
-    else:
-        print_lines(f"deleted {path}; your copy is now the key of {operator.name}")
-    return ExitStatus.WAITING if has_other_links else ExitStatus.DONE
+    warning = Remark(
+        f"the key is still on this host, because {path} had another hard link", ["move that file to another computer"]
+    )
+    return Result(
+        report={"removed": str(path), "operator": operator.name},
+        changed=True,
+        lines=[f"deleted {path}; your copy is now the key of {operator.name}"],
+        remarks=[warning] if has_other_links else [],
+        status=ExitStatus.WAITING if has_other_links else ExitStatus.DONE,
+    )
 
 
 def _overwrite_and_delete(path: Path, size_bytes: int) -> None:

@@ -1,27 +1,19 @@
 """Writes the files of a service that is added to a production host. Each function may be repeated."""
 
 import os
-from collections.abc import Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-import msgspec
-
 from keystead.admin.domain import files
 from keystead.admin.provision.existing_host import read_accounts
 from keystead.admin.provision.setup.certificate_choice import provide_pair
-from keystead.admin.provision.setup.deployment_targets import CONFIG_FILE_HEADER_COMMENT
 from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.core.text import decode_text
 from keystead.errors import ForbiddenError, FormatError
 from keystead.host import open_directories, service_names
-from keystead.host.config import production, toml_io
-from keystead.host.config.reconfigure import find_edits
+from keystead.host.config import production
 from keystead.host.config.service_table import TLS_CERTIFICATE_FILE, TLS_KEY_FILE
-from keystead.host.config.toml_edits import edit_text
 from keystead.host.system import HostDisk
-from keystead.host.terminal import print_message
 from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from keystead.primitives.randomness import SystemRandomness
@@ -95,33 +87,3 @@ def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ..
         return
     was_removed = presence.exists(prepend_root_directory(root, public))  # that is how an operator asks for a new one
     install_pair(root, service, provide_pair(root, service, names, must_be_new=was_removed))
-
-
-def write_configurations(root: Path, current: Mapping[str, Any], desired: Mapping[str, Any]) -> None:
-    """Write the result of ``reconfigure``, and name the edits that it replaces."""
-    edits = find_edits(current)
-    for name, configuration in desired.items():
-        text = render_configuration(root, name, current.get(name), configuration)
-        write_public_file(root, production.CONFIGURATION_DIRECTORY / f"{name}.toml", text.encode())
-        fields = toml_io.read_fields(configuration)
-        if replaced := [field for field, value in edits.get(name, {}).items() if _is_lost(value, fields[field])]:
-            print_message(f"replaced this host's setting of {', '.join(replaced)} in {name}.toml")
-
-
-def _is_lost(old: Any, new: Any) -> bool:  # noqa: ANN401 - of any field
-    if isinstance(old, dict):
-        return not old.items() <= new.items()
-    return any(item not in new for item in old) if isinstance(old, list) else old != new
-
-
-def render_configuration(root: Path, service: str, current: msgspec.Struct | None, desired: msgspec.Struct) -> str:
-    """Return the text of a configuration. Of an existing file, only the lines of changed fields are replaced."""
-    path = production.CONFIGURATION_DIRECTORY / f"{service}.toml"
-    text = None
-    if current is not None:
-        previous = prepend_root_directory(root, path).read_bytes()
-        text = edit_text(decode_text(previous), current, desired)
-        if text is None:
-            write_public_file(root, files.append_suffix(path, ".former"), previous)
-            print_message(f"{path} is rewritten with the same settings; {path.name}.former keeps your comments")
-    return text or f"{CONFIG_FILE_HEADER_COMMENT}{toml_io.dump(desired)}"

@@ -13,24 +13,22 @@ from keystead.core.module_metrics import HSM_UNAVAILABLE_METRIC
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host import compose
 from keystead.host.config import production
-from keystead.host.config.reconfigure import derive_settings
-from keystead.host.config.service_table import SERVICES
 from keystead.host.layout import format_compose_command
-from keystead.host.service_names import detect_root_slot, is_security_module_name, read_module_list
+from keystead.host.service_names import MODULE_LIST_FILE, detect_root_slot, is_security_module_name, read_module_list
 from keystead.host.terminal import print_message
 from keystead.host.waiting import poll
 from keystead.output.formatting import format_command
+from keystead.output.result import Remark
 from keystead.transport.monitoring import read_reports_from_processes
 from keystead.transport.unix import UnixNetwork
 
 RESTART_TIMEOUT_SECONDS: Final = 120.0
+_CRASHES_TO_GIVE_UP: Final = 5
+_NOT_RUNNING: Final = HealthReport(live=False, ready=False, problem="")
+_SERVICES_WITH_TARGET: Final = frozenset({"audit", "storage", "fetcher", "keystores"})
+"""They are not ready while something outside the host is unreachable, which is no reason to undo a change."""
 _SETTLING_SECONDS: Final = 2.0
 """A restarted module reports ready before it holds the others' root secrets again. They try four times a second."""
-
-
-def list_dependent_services(service: str, configured: Sequence[str]) -> list[str]:
-    """Return the configured services that must restart when ``service`` is added, in restart order."""
-    return [name for kind in SERVICES[service].dependents for name in configured if name.partition("-")[0] == kind]
 
 
 def is_host_running(root: Path = Path("/")) -> bool:
@@ -39,18 +37,27 @@ def is_host_running(root: Path = Path("/")) -> bool:
     return root == Path("/") and systemd_units.run_command(*command).strip() == "active"
 
 
-def require_ready(dependents: Sequence[str]) -> None:
-    """Raise ForbiddenError unless all services that are about to be restarted are ready.
+def require_spare_module(services: Sequence[str]) -> None:
+    """Raise ForbiddenError if a module that serves would restart while another one is not ready."""
+    if not any(map(is_security_module_name, services)):
+        return
+    health = {name: _read_health(name) for name in read_module_list(production.STATE_DIRECTORY)}
+    failing = [name for name in health if not health[name].ready]
+    if failing and any(health[name].ready for name in services if name in health):
+        raise ForbiddenError(
+            f"nothing was changed, because the modules must restart, and {failing[0]} is not ready: "
+            f"{health[failing[0]].problem}",
+            f"run {format_command('status')}, fix the problems that it reports, and try again",
+        )
 
-    If one security module is already down, restarting another could leave none working.
-    """
-    for service_name in dependents:
-        health = _read_health(service_name)
-        if not health.ready:
+
+def require_stopped_modules(removed: Sequence[str]) -> None:
+    """Raise ForbiddenError if a module that the host no longer lists still runs. It may be the last with the keys."""
+    for name in filter(is_security_module_name, removed):
+        if _read_health(name).live:
             raise ForbiddenError(
-                f"{systemd_units.format_unit_name(service_name)} must be restarted to use the new service, "
-                f"but is not ready: {health.problem}",
-                f"run {format_command('status')}, fix the problems that it reports, and try again",
+                f"nothing was changed, because {name} still runs, although {MODULE_LIST_FILE} does not list it",
+                "list it again, or remove it as in docs/how-to/add-and-remove-modules.md",
             )
 
 
@@ -90,36 +97,86 @@ def _read_slots_outside_files() -> dict[str, str]:
 def restart_services(root: Path, services: Sequence[str]) -> None:
     """Restart services of a running host one at a time, or tell the operator to; raises OperatorError."""
     if existing_host.is_in_containers(root):
-        if used := [name for name in services if not compose.is_unused(name)]:
-            print_message(f"next: {format_compose_command('restart', *used)}")
+        for remark in advise_restarts(root, services):
+            print_message(remark.text)
     elif is_host_running(root):
-        # A module reports ready before it holds the others' root secrets again, so the next restart could lose one.
-        has_memory_slot = any(derive_settings(existing_host.read_configurations(root)).modules.values())
-        manual = [name for name in services if has_memory_slot and is_security_module_name(name)]
-        readiness = {name: _read_health(name).ready for name in services if name not in manual}
-        for name, was_ready in readiness.items():
+        for name, was_ready in {name: _read_health(name).ready for name in services}.items():
             restart_and_wait(name, must_be_ready=was_ready)
-        if units := ", ".join(map(systemd_units.format_unit_name, manual)):
-            print_message(f"next: restart {units} in turn, as docs/how-to/keep-root-secrets-in-memory.md says")
+
+
+def advise_restarts(
+    root: Path, restarted: Sequence[str], added: Sequence[str] = (), removed: Sequence[str] = ()
+) -> list[Remark]:
+    """Return the steps that are left if a command cannot reach the services' manager, or the host is stopped."""
+    if not existing_host.is_in_containers(root):
+        return [Remark(f"{systemd_units.format_unit_name(name)} is set up, and starts with the host") for name in added]
+    steps = {"stop": removed, "restart": [name for name in restarted if not compose.is_unused(name)]}
+    return [Remark(f"next: {format_compose_command(verb, *services)}") for verb, services in steps.items() if services]
+
+
+class Restarts:
+    """The restarts of one change of settings on a running host, which can be undone."""
+
+    def __init__(self, services: Sequence[str]) -> None:
+        """Note which of the services work before the change."""
+        self._before = {name: _read_health(name) for name in services}
+        self._touched: list[str] = []
+
+    def run(self, removed: Sequence[str], restarted: Sequence[str], added: Sequence[str]) -> list[Remark]:
+        """Say which services still wait for something. Raises OperatorError if one that ran does not come back."""
+        waiting = []
+        for name in removed:
+            self._touched.append(name)
+            systemd_units.run_command("systemctl", "stop", systemd_units.format_unit_name(name))
+        for name in (*restarted, *added):
+            before = self._before.get(name, _NOT_RUNNING)
+            require_safe_restart(name)
+            self._touched.append(name)
+            try:
+                health = _restart(name, must_be_ready=before.ready and name not in _SERVICES_WITH_TARGET)
+            except UnreachableError as error:
+                if before.live:
+                    raise
+                waiting.append(Remark(error.problem, [error.next_step]))
+                continue
+            if name in _SERVICES_WITH_TARGET and not health.ready:
+                waiting.append(Remark(f"the {name} service runs, but is not ready: {health.problem}"))
+        return waiting
+
+    def undo(self, added: Sequence[str]) -> None:
+        """Start the services again, now that they have their former files; raises OperatorError."""
+        for name in reversed(self._touched):
+            if name in added:
+                systemd_units.run_command("systemctl", "stop", systemd_units.format_unit_name(name))
+            elif self._before[name].live:
+                restart_and_wait(name, must_be_ready=self._before[name].ready and name not in _SERVICES_WITH_TARGET)
 
 
 def restart_and_wait(service_name: str, *, must_be_ready: bool) -> None:
     """Restart a service, and wait until it answers or is ready; raises OperatorError."""
-    unit = systemd_units.format_unit_name(service_name)
     require_safe_restart(service_name)
+    _restart(service_name, must_be_ready=must_be_ready)
+
+
+def _restart(service_name: str, *, must_be_ready: bool) -> HealthReport:
+    unit = systemd_units.format_unit_name(service_name)
     systemd_units.run_command("systemctl", "restart", unit)
-    problem = ""
+    earlier_crashes, health = systemd_units.count_restarts(service_name), _NOT_RUNNING
     for _ in poll(RESTART_TIMEOUT_SECONDS):
         health = _read_health(service_name)
         if health.ready if must_be_ready else health.live:
             print_message(f"{unit} runs")
-            return
-        problem = health.problem
+            return health
+        if systemd_units.count_restarts(service_name) >= earlier_crashes + _CRASHES_TO_GIVE_UP:
+            raise UnreachableError(
+                f"{unit} cannot start: {systemd_units.read_last_error(service_name)}",
+                f"read journalctl -u {unit}, and repeat the command",
+            )
     raise UnreachableError(
-        f"{unit} is still not ready {RESTART_TIMEOUT_SECONDS:.0f} s after it was started: {problem}",
+        f"{unit} is still not ready {RESTART_TIMEOUT_SECONDS:.0f} s after it was started: {health.problem}",
         f"read journalctl -u {unit}, and repeat the command",
     )
 
 
 def _read_health(service_name: str) -> HealthReport:
-    return query_health(production.CONFIGURATION_DIRECTORY / f"{service_name}.toml")
+    return query_health(production.locate_configuration(production.CONFIGURATION_DIRECTORY, service_name))

@@ -6,8 +6,7 @@ may carry them, because anyone who adds to the trust file can pose as the instal
 
 import shlex
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, Literal
 
@@ -30,8 +29,8 @@ from keystead.host.config import production
 from keystead.host.config.other_hosts import read_other_hosts
 from keystead.host.questions import require_yes
 from keystead.host.service_names import FRONT_END_SERVICE
-from keystead.host.system import HostClock, HostDisk
-from keystead.host.terminal import ExitStatus, print_json, print_message
+from keystead.host.system import HostClock
+from keystead.output.result import Remark, Result
 from keystead.primitives.certificates import describe_invalid_period
 from keystead.primitives.server_certificates import merge_certificates
 
@@ -59,6 +58,7 @@ class TrustReport(msgspec.Struct, frozen=True):
     """The content of the trust file."""
     kmip_certificates: str
     is_switch_pending: bool
+    changed: bool = False
 
 
 class Targets(msgspec.Struct, frozen=True):
@@ -77,27 +77,32 @@ class Targets(msgspec.Struct, frozen=True):
         return cls(root, hosts or (), Ssh.from_options(ssh, remote_command))
 
 
-def run_step(step: Step, targets: Targets, names: Sequence[str] = (), *, confirmed: bool = True, as_json: bool) -> int:
+def run_step(step: Step, targets: Targets, names: Sequence[str] = (), *, confirmed: bool = True) -> Result:
     """Run a step, and say what follows it; raises OperatorError."""
     check_tls_options(None, None, names, targets.root)
-    question = "Clients without the new trust file will fail. Do all have it?"
-    require_yes(question, yes=confirmed, otherwise=f"otherwise, first {_DISTRIBUTION}")
+    if not confirmed and (targets.destinations or _describe_host(targets.root).is_switch_pending):
+        question = "Clients without the new trust file will fail. Do all have it?"
+        require_yes(question, yes=False, otherwise=f"otherwise, first {_DISTRIBUTION}")
     report = _run_everywhere(step, targets, names) if targets.destinations else _run_here(step, targets.root, names)
-    if as_json:
-        print_json(report)
-        return ExitStatus.DONE
-    print_message(*_RESULTS[step])
+    advice = []
     if report.other_hosts and not targets.destinations:
-        print_message(
+        advice += [
             f"warning: this did not include {', '.join(report.other_hosts)}, so the trust file may not cover them",
-            f"name all hosts in: {format_command('host', 'trust', step, 'HOST...')}",
-        )
+            f"  name all hosts in: {format_command('host', 'trust', step, 'HOST...')}",
+        ]
     if step in _NEXT_STEP:
-        print_message(f"then: {format_command('host', 'trust', _NEXT_STEP[step], *_list_arguments(targets))}")
-    return ExitStatus.DONE
+        advice.append(f"then: {format_command('host', 'trust', _NEXT_STEP[step], *_list_arguments(targets))}")
+    return _build_result(step, report, advice)
 
 
-def add_certificates(root: Path, source: str, *, is_for_kmip: bool, as_json: bool) -> int:
+def _build_result(step: Step, report: TrustReport, advice: Sequence[str] = ()) -> Result:
+    """The advice is not among the remarks, which an operator would also see from each host that SSH has asked."""
+    verdict, *details = _RESULTS[step]
+    lines = [verdict if report.changed else f"nothing was changed: {verdict}", *(f"  {line}" for line in details)]
+    return Result(report=report, changed=report.changed, lines=[*lines, *advice])
+
+
+def add_certificates(root: Path, source: str, *, is_for_kmip: bool) -> Result:
     """Add the certificates of a file to this host's trust files; raises OperatorError."""
     content = sys.stdin.buffer.read(MAX_FILE_BYTES + 1) if source == "-" else read_file(Path(source))
     if len(content) > MAX_FILE_BYTES:
@@ -105,35 +110,28 @@ def add_certificates(root: Path, source: str, *, is_for_kmip: bool, as_json: boo
     added = merge_certificates(normalize_key(content, "CERTIFICATE"))
     if not added:
         raise ForbiddenError(f"{describe_source(source)} has no certificate", "name a file in PEM or DER format")
-    if problem := describe_invalid_period(added, HostClock().now()):  # no error: it may be one of many in a trust file
-        print_message(f"warning: a certificate in {describe_source(source)} {problem}")
-    with _change_host(root):
-        trust = certificate_store.read_trust(root).merge(Trust(added, added if is_for_kmip else b""))
-        certificate_store.write_trust(root, trust)
-    if as_json:
-        print_json(_describe_host(root))
-    else:
-        print_message(*_RESULTS["share"])
-    return ExitStatus.DONE
+    problem = describe_invalid_period(added, HostClock().now())  # no error: it may be one of many in a trust file
+    warnings = [Remark(f"warning: a certificate in {describe_source(source)} {problem}")] if problem else []
+    trust = Trust(added, added if is_for_kmip else b"")
+    report = _change_host(
+        root, lambda: certificate_store.write_trust(root, certificate_store.read_trust(root).merge(trust))
+    )
+    return msgspec.structs.replace(_build_result("share", report), remarks=warnings)
 
 
 def _run_here(step: Step, root: Path, names: Sequence[str]) -> TrustReport:
-    with _change_host(root):
-        if not certificate_store.read_trust(root).everything:
-            raise ForbiddenError(
-                "this host has no trust file, because it uses no TLS or only your own authority",
-                "see docs/how-to/tls.md",
-            )
-        match step:
-            case "share":
-                certificate_store.publish_trust(root)
-            case "renew":
-                host_trust.renew_certificates(root, names)
-            case "switch":
-                host_trust.switch_certificates(root)
-            case "retire":
-                host_trust.retire_certificates(root)
-        return _describe_host(root)
+    existing_host.find_state_directory(root)
+    if not certificate_store.read_trust(root).everything:
+        raise ForbiddenError(
+            "this host has no trust file, because it uses no TLS or only your own authority", "see docs/how-to/tls.md"
+        )
+    actions = {
+        "share": lambda: certificate_store.publish_trust(root),
+        "renew": lambda: host_trust.renew_certificates(root, names),
+        "switch": lambda: host_trust.switch_certificates(root),
+        "retire": lambda: host_trust.retire_certificates(root),
+    }
+    return _change_host(root, actions[step])
 
 
 def _run_everywhere(step: Step, targets: Targets, names: Sequence[str]) -> TrustReport:
@@ -142,9 +140,13 @@ def _run_everywhere(step: Step, targets: Targets, names: Sequence[str]) -> Trust
     _check_hosts(step, reports)
     if step != "share":
         reports = _ask_hosts(targets, step, *(f"--tls-name={name}" for name in names))
+    everything = "".join(report.certificates for report in reports)
     if kmip := "".join(report.kmip_certificates for report in reports):
-        _ask_hosts(targets, "add", "--kmip", "-", stdin=kmip)
-    return _ask_hosts(targets, "add", "-", stdin="".join(report.certificates for report in reports))[0]
+        reports += _ask_hosts(targets, "add", "--kmip", "-", stdin=kmip)
+    reports += _ask_hosts(targets, "add", "-", stdin=everything)
+    return msgspec.structs.replace(
+        reports[-len(targets.destinations)], changed=any(report.changed for report in reports)
+    )
 
 
 def _check_hosts(step: Step, reports: Sequence[TrustReport]) -> None:
@@ -205,16 +207,11 @@ def _describe_host(root: Path) -> TrustReport:
     )
 
 
-@contextmanager
-def _change_host(root: Path) -> Iterator[None]:
+def _change_host(root: Path, change: Callable[[], None]) -> TrustReport:
     """Lock the host, and have a change backed up, so that a restore does not bring back the old certificates."""
-    state = existing_host.find_state_directory(root)
-    disk = HostDisk(state)
-    disk.lock()
-    try:
+    with existing_host.lock(root) as state:
         before = certificate_store.read_certificates(root)
-        yield
-        if certificate_store.read_certificates(root) != before:
+        change()
+        if has_changed := certificate_store.read_certificates(root) != before:
             request_full_backup(state)
-    finally:
-        disk.unlock()
+        return msgspec.structs.replace(_describe_host(root), changed=has_changed)

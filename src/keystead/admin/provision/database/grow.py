@@ -21,10 +21,11 @@ from keystead.admin.common import systemd_units
 from keystead.admin.database_options import build_pgpass_content
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import add_service, service_files, service_restarts
+from keystead.admin.provision.changes import apply, service_files, service_restarts
+from keystead.admin.provision.changes.drop_ins import NETWORK_DROP_IN
 from keystead.admin.provision.database import database_setup
 from keystead.admin.provision.database.switch import DatabaseSwitch
-from keystead.admin.provision.setup import deployment_targets, production_host
+from keystead.admin.provision.setup import production_host
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.upgrade import host_upgrade
 from keystead.backup.full.create import require_installation
@@ -32,8 +33,8 @@ from keystead.bootstrap.runtime.service_config import parse_tcp_address
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UnreachableError, UsageError
 from keystead.host import builtin_database, service_names
 from keystead.host.advice import format_command, format_remote_command
-from keystead.host.config import production
-from keystead.host.config.reconfigure import derive_settings, reconfigure
+from keystead.host.config import applied, production
+from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.toml_io import read_fields
 from keystead.host.data_directory import GROWTH_DIRECTORY
 from keystead.host.system import fsync_directory
@@ -95,24 +96,32 @@ def _has_switched() -> bool:
     return require_installation(_STATE).repository is not None
 
 
-def plan_configurations(current: Mapping[str, Any], options: HostOptions) -> dict[str, Any]:
+def plan_configurations(current: Mapping[str, Any], grown: production.ProductionSettings) -> dict[str, Any]:
     """Return the configurations to write; raises ForbiddenError if a service does not use the host's SQLite file."""
     for service, configuration in current.items():
         for field, expected in (("repository", str(production.SQLITE_FILE)), ("register", "")):
             if read_fields(configuration).get(field, expected) != expected:
                 raise ForbiddenError(
-                    f"{field} in {service}.toml names another database than {production.SQLITE_FILE}",
-                    f'only that file can be converted; move the data there, and set {field} = "{expected}"',
+                    f"{field} of the {service} service names another database than {production.SQLITE_FILE}",
+                    "only that file can be converted; move the data there, and remove the override",
                 )
-    changes = {name: getattr(options, name) for name in ("database", "has_database_credentials", "name", "address")}
-    return reconfigure(current, {service_names.COORDINATOR_SERVICE: {"name": options.name}}, **changes)
+    return {name: new for name, new in production.build_configurations(grown).items() if new != current.get(name)}
+
+
+def _select_values(settings: HostSettings) -> dict[str, Any]:
+    return {name: getattr(settings, name) for name in ("database", "database_password", "name", "address")}
 
 
 def _convert(options: HostOptions, switch: DatabaseSwitch) -> None:
     """Prepare the new database while the host serves, and then switch to it."""
     installation, current = require_installation(_STATE), existing_host.read_configurations(_ROOT)
     switch.require_old_database()  # before any other copy of the keys is discarded
-    changed = plan_configurations(current, options)
+    grown = replace(
+        existing_host.read_settings(_ROOT),
+        has_database_credentials=options.has_database_credentials,
+        **_select_values(options),
+    )
+    changed = plan_configurations(current, grown)
     _check_host(options)
     if presence.exists(_WORK_DIRECTORY):
         _discard_preparations(switch)
@@ -125,7 +134,7 @@ def _convert(options: HostOptions, switch: DatabaseSwitch) -> None:
     try:
         print_message("preparing the new database; keys can be used meanwhile")
         _prepare_database(options, installation.domain, url, current.keys() & SERVICES_WITH_DATABASE_ACCESS)
-        units = _install_gate(switch, current, changed)
+        units = _install_gate(switch, grown, changed)
         print_message("requests fail while the keys are copied")
         with switch.close_gate():
             _send_to_gate(units)
@@ -140,7 +149,7 @@ def _convert(options: HostOptions, switch: DatabaseSwitch) -> None:
 def _check_host(options: HostOptions) -> None:
     """Raise OperatorError for what can be known to fail before anything is changed."""
     domain = read_domain(DomainDocumentLocation(data=_STATE)).state
-    listed = add_service.find_host_name(_STATE, domain)
+    listed = existing_host.find_operator_name(_STATE, domain, service_names.HOST_LINK_SERVICE)
     if listed not in {"", options.name}:
         raise UsageError(f"the domain knows this host as {listed}", f"give --name {listed}")
     if not listed and any(operator.name == options.name for operator in domain.operators):
@@ -171,14 +180,15 @@ def _prepare_database(options: HostOptions, domain: str, url: str, clients: Coll
         database_setup.wait_for_service_users(url)
 
 
-def _install_gate(switch: DatabaseSwitch, current: Mapping[str, Any], changed: Mapping[str, Any]) -> list[str]:
+def _install_gate(
+    switch: DatabaseSwitch, grown: production.ProductionSettings, changed: Mapping[str, Any]
+) -> list[str]:
     """Stage the new configuration, and return the units that now start through the gate."""
-    switch.stage(
-        {name: service_files.render_configuration(_ROOT, name, current.get(name), new) for name, new in changed.items()}
-    )
+    files = {f"{name}.toml": applied.format_generated_file(new) for name, new in changed.items()}
+    switch.stage(files | {applied.RECORD_FILE: applied.encode_record(grown)})
     units = [systemd_units.format_unit_name(name) for name in changed if name not in _SERVICES_RESTARTED_LATER]
     # With the plus sign, the command runs as root outside of the sandbox.
-    drop_in = f"{deployment_targets.NETWORK_DROP_IN}ExecStartPre=+{shlex.join(switch.gate_command)}\n"
+    drop_in = f"{NETWORK_DROP_IN}ExecStartPre=+{shlex.join(switch.gate_command)}\n"
     for unit in units:
         systemd_units.write_public_file(
             systemd_units.UNIT_DIRECTORY / f"{unit}.service.d" / _GATE_DROP_IN_FILE, drop_in
@@ -222,7 +232,7 @@ def _finish(options: HostOptions, switch: DatabaseSwitch) -> None:
     """Start the link, and remove what only the old database needed."""
     switch.install_staged_files()
     production_host.start_services(options, wait=True)
-    deployment_targets.SystemdTarget().finish_setup(options, derive_settings(existing_host.read_configurations(_ROOT)))
+    apply.record_values(_ROOT, **_select_values(existing_host.read_settings(_ROOT)))
     _sync_file_systems()
     _remove_gate(switch)
     switch.remove_old_database()

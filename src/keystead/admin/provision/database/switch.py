@@ -18,7 +18,7 @@ from typing import Final
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError
 from keystead.host import open_directories, safe_paths
-from keystead.host.config import production, toml_io
+from keystead.host.config import applied, production, toml_io
 from keystead.host.data_directory import INSTALLATION_FILE, Installation
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.persistence.domain.domain_tokens import DATABASE_HAS_DOMAIN_SQL
@@ -31,8 +31,13 @@ _GATE_FILE: Final = "gate"
 _GATE_SCRIPT: Final = """\
 grep -q '^repository = ' {record} || exit 0
 for file in {staged}/*.toml; do
-    if [ -e "$file" ]; then mv "$file" {configuration}; fi
+    [ -e "$file" ] || continue
+    cp -p "$file" {staged}/copy
+    sync {staged}/copy
+    mv {staged}/copy {applied}/"${{file##*/}}"
+    mv "$file" {configuration}
 done
+if [ -e {staged}/{applied_record} ]; then mv {staged}/{applied_record} {applied}; fi
 """
 
 
@@ -60,14 +65,16 @@ class DatabaseSwitch:
         if not has_domain:
             raise ForbiddenError(f"{self._source} is empty", advice)
 
-    def stage(self, texts: Mapping[str, str]) -> None:
-        """Store the gate, and each service's configuration for the time after the switch."""
+    def stage(self, files: Mapping[str, bytes]) -> None:
+        """Store the gate, and the generated files and the record of applied settings for the time after the switch."""
         disk = HostDisk(self._staged, public=True)
-        for service, text in texts.items():
-            disk.write(f"{service}.toml", text.encode())
+        for name, content in files.items():
+            disk.write(name, content)
         script = _GATE_SCRIPT.format(
             record=shlex.quote(str(self._record)),
             staged=shlex.quote(str(self._staged)),
+            applied=shlex.quote(str(self._staged.parent / applied.APPLIED_DIRECTORY)),
+            applied_record=applied.RECORD_FILE,
             configuration=shlex.quote(str(self._staged.parent)),
         )
         disk.write(_GATE_FILE, script.encode())
@@ -105,9 +112,14 @@ class DatabaseSwitch:
 
     def install_staged_files(self) -> None:
         """Durably do after the switch what the gate does."""
+        copies = HostDisk(self._staged.parent / applied.APPLIED_DIRECTORY, public=True)
         with self.close_gate():
             for path in presence.glob(self._staged, "*.toml"):
+                copies.write(path.name, path.read_bytes())
                 path.rename(self._staged.parent / path.name)
+            for path in presence.glob(self._staged, applied.RECORD_FILE):
+                copies.write(path.name, path.read_bytes())
+                path.unlink()
             fsync_directory(self._staged.parent)
 
     def remove_gate(self) -> None:

@@ -25,6 +25,13 @@ def check_tls_options(certificate: Path | None, key: Path | None, names: Sequenc
         raise UsageError("TLS needs a certificate and its key", "give both --tls-cert and --tls-key")
     if certificate is not None and names:
         raise UsageError("--tls-cert and --tls-name cannot be used together", "give either --tls-cert or --tls-name")
+    check_tls_names(names)
+    if certificate is not None and key is not None:
+        check_certificate_files(certificate, key, root)
+
+
+def check_tls_names(names: Sequence[str]) -> None:
+    """Raise UsageError unless a certificate can have these names."""
     for name in names:
         if _TLS_NAME_PATTERN.fullmatch(name) is None:
             raise UsageError(f"{name!r} is not a host name or address", "give --tls-name no scheme, port or path")
@@ -32,8 +39,6 @@ def check_tls_options(certificate: Path | None, key: Path | None, names: Sequenc
         raise UsageError(
             f"{names[0]!r} has more than {_MAX_COMMON_NAME_CHARACTERS} characters", "give a shorter --tls-name first"
         )
-    if certificate is not None and key is not None:
-        check_certificate_files(certificate, key, root)
 
 
 def check_certificate_files(certificate: Path, key: Path, root: Path) -> None:

@@ -14,7 +14,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import service_files
+from keystead.admin.provision.changes import apply
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.init import initialize_host
 from keystead.backup.settings.value import InstallationSettings, read_settings_file
@@ -23,9 +23,10 @@ from keystead.host import compose
 from keystead.host.config import production
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.layout import COMPOSE_DIRECTORY_VARIABLE
-from keystead.host.service_names import FRONT_END_SERVICE, is_security_module_name
+from keystead.host.service_names import FRONT_END_SERVICE
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.output.result import Result
 from keystead.primitives import presence, process_hardening, seccomp, secret
 
 _OPERATOR_VOLUME: Final = Path("/operator")
@@ -43,9 +44,7 @@ _RESTORED_VARIABLES: Final = (
 _ASSIGNMENT_PATTERN: Final = re.compile(r"^(\w+)=([\w.,:/*\[\]-]+)$", re.MULTILINE)
 
 
-def initialize_containers(
-    options: HostOptions, operator_keys: Sequence[Path], credentials: Path | None, *, as_json: bool
-) -> int:
+def initialize_containers(options: HostOptions, operator_keys: Sequence[Path], credentials: Path | None) -> Result:
     """Like ``initialize_host``. The variables also apply to a host that is already set up."""
     state = options.state_directory
     incoming = state / production.INSTALL_STAGING_DIRECTORY
@@ -59,13 +58,13 @@ def initialize_containers(
     if is_new:
         variables |= _restore_variables(incoming, variables)
     keys = operator_keys or [_OPERATOR_VOLUME / "operator_key"]
-    status = initialize_host(options, keys, credentials or _OPERATOR_VOLUME / "credentials", as_json=as_json)
+    result = initialize_host(options, keys, credentials or _OPERATOR_VOLUME / "credentials")
     if missing:  # modules that serve without these protections go on
         print_message(f"warning: {refusal.problem}", refusal.next_step)
     else:
         _set_strictness(options.root, is_strict=options.strict)
     _record_variables(state, variables)
-    return status
+    return result
 
 
 def add_defaults(options: HostOptions, variables: Mapping[str, str], restored: InstallationSettings) -> HostOptions:
@@ -103,14 +102,8 @@ def list_missing_protections() -> list[str]:
 
 
 def _set_strictness(root: Path, *, is_strict: bool) -> None:
-    current = existing_host.read_configurations(root)
-    modules = {name: current[name] for name in filter(is_security_module_name, current)}
-    desired = {
-        name: replace(module, strict=is_strict) for name, module in modules.items() if module.strict != is_strict
-    }
-    for name, module in desired.items():
-        text = service_files.render_configuration(root, name, modules[name], module)
-        service_files.write_public_file(root, production.CONFIGURATION_DIRECTORY / f"{name}.toml", text.encode())
+    if existing_host.read_settings(root).strict != is_strict:
+        apply.record_values(root, strict=is_strict)
 
 
 def _restore_variables(incoming: Path, present: Mapping[str, str]) -> dict[str, str]:

@@ -3,22 +3,20 @@
 import asyncio
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
-from urllib.parse import parse_qs, unquote
 
 import msgspec
 
 from keystead.admin.backup.pods.objects import load_recovery_key, prepare_backups
 from keystead.admin.common import kubernetes, systemd_units
-from keystead.admin.provision import existing_host, up
+from keystead.admin.provision.changes import apply, settings_checks
 from keystead.admin.provision.setup import archive_directories, install_files, storage_setup
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
-from keystead.core.database_urls import split_database_url
-from keystead.errors import ForbiddenError, NotFoundError, UsageError
-from keystead.host import compose, cores, data_directory, endpoint, service_names, terminal
+from keystead.errors import ForbiddenError, UsageError
+from keystead.host import cores, data_directory, endpoint, service_names
 from keystead.host.advice import format_command
 from keystead.host.certificate_store import publish_trust
 from keystead.host.config import production, toml_io
@@ -37,18 +35,6 @@ from keystead.primitives.randomness import SystemRandomness
 from keystead.primitives.server_certificates import create_server_certificate
 
 KUBERNETES_OBJECTS_FILE: Final = "keystead.json"
-"""Query parameters of a database URL whose values are file paths."""
-_NETWORK_DROP_IN_PATH: Final = "/etc/systemd/system/keystead-{name}.service.d/network.conf"
-CONFIG_FILE_HEADER_COMMENT: Final = (
-    "# Written by keystead. docs/reference/configuration.md has all fields, and their defaults.\n"
-)
-NETWORK_DROP_IN: Final = """\
-# The unit has no network, but the database is reached over it.
-[Service]
-PrivateNetwork=no
-RestrictAddressFamilies=AF_INET AF_INET6
-"""
-_ARCHIVER_SYSTEMD_OVERRIDE: Final = "# The archiver may write to its directories.\n[Service]\n"
 
 
 class DeploymentTarget(ABC):
@@ -120,7 +106,7 @@ class _SingleHostTarget(DeploymentTarget):
         if options.audit_archives:
             install_files.ensure_archiver_key(incoming, options.root)
         install_files.install_state_files(incoming, modules, options.root, self.read_accounts(options.root))
-        _write_configurations(options, settings)
+        apply.install_settings(options.root, settings, options.settings_text)
         publish_trust(options.root)
         self.finish_setup(options, settings)
         endpoints = _build_endpoints(options, settings)
@@ -180,8 +166,7 @@ class SystemdTarget(_SingleHostTarget):
 
     def check_options(self, options: HostOptions) -> None:
         """Raise OperatorError for options that the units do not support."""
-        _check_archives(options.audit_archives)
-        archive_directories.check_directories(options.audit_archives, options.root)
+        settings_checks.check_archives(options.root, options.audit_archives, is_in_containers=False)
         if options.object_store is not None:
             storage_setup.check_object_store(options)
             storage_setup.read_credentials_file(options.object_store_credentials)
@@ -190,14 +175,11 @@ class SystemdTarget(_SingleHostTarget):
                 f"each of this host's {options.modules} modules needs its own HSM", "repeat --device for each module"
             )
         if options.database is not None and not options.has_own_database:
-            _check_database_files(options.database, options.root)
+            settings_checks.check_database_files(options.database, options.root)
 
     def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
-        """Write the drop-in files that give units access to the database and the archives."""
-        if settings.database is not None and _is_remote_database(settings.database):
-            for service in (service_names.COORDINATOR_SERVICE, service_names.AUTHENTICATION_SERVICE):
-                _write_drop_in(options.root, _NETWORK_DROP_IN_PATH.format(name=service), NETWORK_DROP_IN)
-        allow_archives(options.root, options.audit_archives)
+        """Prepare the archives."""
+        archive_directories.prepare_directories(settings.audit_archives, options.root)
 
     def list_start_commands(self, settings: production.ProductionSettings) -> list[str]:
         """Return the commands that start the units."""
@@ -218,12 +200,7 @@ class ContainerTarget(_SingleHostTarget):
 
     def check_options(self, options: HostOptions) -> None:
         """Raise OperatorError for options that the containers do not support."""
-        _check_archives(options.audit_archives)
-        for destination in options.audit_archives:
-            if "://" in destination:
-                compose.require_network()
-            else:
-                compose.require_visible(Path(destination))
+        settings_checks.check_archives(options.root, options.audit_archives, is_in_containers=True)
         super().check_options(options)
 
     def install_host_files(
@@ -327,15 +304,6 @@ class KubernetesTarget(DeploymentTarget):
         )
 
 
-def _check_archives(destinations: Sequence[str]) -> None:
-    if any("://" not in destination and not Path(destination).is_absolute() for destination in destinations):
-        raise UsageError(
-            "a relative archive path does not work, because the archiver runs in another directory",
-            "specify an absolute path",
-        )
-    up.check_archives(destinations, warns=False)
-
-
 def _check_kubernetes_tls_options(options: HostOptions) -> None:
     for name, server in select_tls_servers(options).items():
         if server.port != SERVICES[name].tls_port:
@@ -354,24 +322,6 @@ DEPLOYMENT_TARGETS: Final[Mapping[production.DeploymentLayout, DeploymentTarget]
     production.DeploymentLayout.CONTAINERS: ContainerTarget(),
     production.DeploymentLayout.KUBERNETES: KubernetesTarget(),
 }
-
-
-def _check_database_files(database: str, root: Path) -> None:
-    """Raise OperatorError unless the files named in a database URL exist on the host."""
-    for option, values in parse_qs(split_database_url(database).query).items():
-        if (option, values) == ("sslrootcert", ["system"]):
-            continue
-        for path in map(Path, values if option in production.URL_PARAMETERS_WITH_FILE_PATHS else ()):
-            if not path.is_absolute():
-                raise UsageError(
-                    f"{path} is relative, but the services run in another directory",
-                    f"give an absolute path as {option}",
-                )
-            if not presence.exists(install_files.prepend_root_directory(root, path)):
-                raise NotFoundError(
-                    f"there is no file {path}, but the database URL refers to it",
-                    "copy the file to that path, or correct the URL",
-                )
 
 
 def require_database_without_keys(repository: Path) -> None:
@@ -399,50 +349,3 @@ def _build_endpoints(options: HostOptions, settings: production.ProductionSettin
         storage="" if settings.object_store is None else format_url(known_as, settings.storage_port, certificate),
         identity=format_url(known_as, settings.identity_port, certificate) if settings.identity else "",
     )
-
-
-def _write_configurations(options: HostOptions, settings: production.ProductionSettings) -> None:
-    """Write the missing configuration files. Existing ones are left alone, because they may have been edited."""
-    directory = install_files.prepend_root_directory(options.root, production.CONFIGURATION_DIRECTORY)
-    directory.mkdir(mode=0o755, parents=True, exist_ok=True)
-    directory.chmod(0o755)
-    for service, content in production.build_configurations(settings).items():
-        _write_if_missing(directory / f"{service}.toml", f"{CONFIG_FILE_HEADER_COMMENT}{toml_io.dump(content)}")
-
-
-def allow_archives(root: Path, destinations: Sequence[str], *, replaces: bool = False) -> None:
-    """Let the archiver's user and unit write to the directories among its destinations, and reload systemd."""
-    access = "".join(systemd_units.format_write_access(Path(path)) for path in destinations if "://" not in path)
-    archive_directories.prepare_directories(destinations, root)
-    if existing_host.is_in_containers(root):
-        install_files.create_audit_socket_directories(root, production.CONTAINER_ACCOUNTS)
-        return
-    if replaces:
-        install_files.prepend_root_directory(root, systemd_units.ARCHIVE_DROP_IN).unlink(missing_ok=True)
-    if access:
-        _write_drop_in(root, str(systemd_units.ARCHIVE_DROP_IN), _ARCHIVER_SYSTEMD_OVERRIDE + access)
-    if root == Path("/"):
-        systemd_units.reload_systemd()
-
-
-def _write_drop_in(root: Path, location: str, text: str) -> None:
-    path = install_files.prepend_root_directory(root, Path(location))
-    path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-    path.parent.chmod(0o755)
-    _write_if_missing(path, text)
-
-
-def _write_if_missing(path: Path, text: str) -> None:
-    if presence.exists(path):
-        terminal.print_message(f"{path} already exists and was not changed")
-    else:
-        HostDisk(path.parent, public=True).write(path.name, text.encode())
-
-
-def _is_remote_database(url: str) -> bool:
-    """Return whether a database is reached over the network rather than a Unix socket."""
-    parts = split_database_url(url)
-    hosts = [unquote(authority.rpartition("@")[2]) for authority in parts.netloc.split(",")] + parse_qs(
-        parts.query
-    ).get("host", [])
-    return any(host and not host.startswith("/") for host in hosts)

@@ -29,6 +29,8 @@ class HostOptions(HostSettings, frozen=True, kw_only=True):
     """The files with the recovery keys that are to open this host's backups."""
     takes_over: bool = False
     """Whether a restored host takes the place of its original without asking."""
+    settings_text: bytes | None = None
+    """The content of the operator's settings file, whose comments the host's file keeps."""
     given: frozenset[str] = frozenset()
     """The options that the operator gave, such as ``--port``. The others have their defaults."""
 

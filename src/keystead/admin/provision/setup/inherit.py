@@ -7,14 +7,11 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import host_trust, service_files, service_restarts
-from keystead.admin.provision.changes.add_service import ServiceOptions, add_service
+from keystead.admin.provision.changes import apply, host_trust, service_files, service_restarts
 from keystead.admin.provision.setup import inherited_files
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
-from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.admin.provision.setup.option_table import list_given_choices
-from keystead.backup.settings.value import SECRET_FILES, InstallationSettings
+from keystead.backup.settings.value import InstallationSettings
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.host import certificate_store
 from keystead.host import service_names as names
@@ -25,6 +22,7 @@ from keystead.host.config.service_table import SERVICES
 from keystead.host.config.shared_fields import RESTORED_FIELDS, SHARED_FIELDS, encode_fields
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
+from keystead.output.printing import TerminalDialog
 
 _OPTIONAL_SERVICES: Final = tuple(name for name in SHARED_FIELDS if SERVICES[name].enabled_by)
 
@@ -86,7 +84,7 @@ def _choose_service_options(settings: InstallationSettings, service: str) -> dic
 
 def drop_overridden(settings: InstallationSettings, options: HostOptions) -> InstallationSettings:
     """Return the settings without those for which the operator has given an option."""
-    overridden = {(choice.service, choice.field) for choice in list_given_choices(options)}
+    overridden = {(names.FRONT_END_SERVICE, "port")} if "--port" in options.given else set()
     if "--audit-keep" in options.given:
         overridden |= {(service, "audit_keep") for service in settings.services}
     if options.public_name not in {"", settings.name} or settings.name not in (options.tls_names or [settings.name]):
@@ -131,18 +129,13 @@ def add_missing_services(root: Path, settings: InstallationSettings) -> list[str
         print_message(f"warning: this host lacks the services {', '.join(left_out)}", "see docs/how-to/containers.md")
         missing = [name for name in missing if name not in left_out]
     for name in missing:
-        paths = inherited_files.write_files(root, name, settings, None)
-        chosen = _choose_service_options(settings, name)
+        inherited_files.write_files(root, name, settings, None)
+        chosen = _choose_service_options(settings, name) | (
+            {"identity": True} if name == names.IDENTITY_SERVICE else {}
+        )
         if name == names.STORAGE_SERVICE:
-            url = settings.services[name].fields["object_store"]
-            chosen |= {
-                "object_store": url,
-                "object_store_credentials": prepend_root_directory(root, SECRET_FILES[name]),
-            }
-        if name == names.IDENTITY_SERVICE:
-            chosen |= {f"identity_{field}": Path(path) for field, path in paths.items()}
-        fields = inherited_files.select_fields(name, settings) | paths
-        add_service(ServiceOptions(service_name=name, root=root, fields=fields, **chosen), None, as_json=False)
+            chosen["object_store"] = settings.services[name].fields["object_store"]
+        apply.change_settings(root, TerminalDialog(), **chosen)
     return missing
 
 

@@ -9,18 +9,15 @@ from typing import Any
 import msgspec
 
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import service_files
-from keystead.admin.provision.setup.deployment_targets import allow_archives
+from keystead.admin.provision.changes import apply, service_files
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.settings.reading import list_operator_files
 from keystead.backup.settings.value import FILE_FIELDS, PRIVATE_KEY_FIELDS, SECRET_FILES, InstallationSettings
 from keystead.errors import OperatorError
 from keystead.host import listener
 from keystead.host.config import production
-from keystead.host.config.reconfigure import reconfigure
-from keystead.host.config.shared_fields import RESTORED_FIELDS, SHARED_FIELDS
+from keystead.host.config.shared_fields import RESTORED_FIELDS, SHARED_FIELDS, encode_fields
 from keystead.host.safe_paths import read_regular_file
-from keystead.host.service_names import AUDIT_ARCHIVER_SERVICE
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.primitives import presence
@@ -40,12 +37,13 @@ def write_settings(root: Path, settings: InstallationSettings) -> list[str]:
             overrides[name].pop("port", None)
         if before != _read_files(root, service):
             changed.add(service)
-    desired = reconfigure(current, overrides)
-    archiver = desired.get(AUDIT_ARCHIVER_SERVICE)
-    if archiver and archiver.destinations != current[AUDIT_ARCHIVER_SERVICE].destinations:
-        allow_archives(root, archiver.destinations, replaces=True)
-    service_files.write_configurations(root, current, desired)
-    return [name for name in current if name in desired or name.partition("-")[0] in changed]
+    differing = {
+        name: {field: value for field, value in fields.items() if encode_fields(current[name]).get(field) != value}
+        for name, fields in overrides.items()
+    }
+    own = existing_host.read_settings(root).overrides
+    apply.record_values(root, overrides=own | {name: own.get(name, {}) | new for name, new in differing.items() if new})
+    return [name for name in current if differing.get(name) or name.partition("-")[0] in changed]
 
 
 def select_fields(service: str, settings: InstallationSettings) -> dict[str, Any]:

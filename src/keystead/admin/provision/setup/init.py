@@ -5,36 +5,32 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import msgspec
+from msgspec.structs import replace
 
 from keystead.admin.common import clone_checks
 from keystead.admin.domain import files, signing
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
-from keystead.admin.provision.setup import inherit, lost_hosts, production_host, root_key, take_over
+from keystead.admin.provision.setup import chosen_settings, inherit, lost_hosts, production_host, root_key, take_over
 from keystead.admin.provision.setup.certificate_choice import announce_new_certificates
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.existing_services import keep_existing_services
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
-from keystead.admin.provision.setup.unapplied_options import (
-    record_first_options,
-    refuse_new_options,
-    report_unapplied_options,
-)
 from keystead.admin.provision.up import announce_new_previews
 from keystead.backup.full.recovery_keys import read_recovery_key
 from keystead.backup.settings.value import InstallationSettings, read_settings_file
 from keystead.bootstrap.runtime.service_config import load_operator_identity
 from keystead.bootstrap.supervisor.first_start import run_first_start
 from keystead.bootstrap.supervisor.main import initialize_data_directory
-from keystead.errors import ForbiddenError, UsageError
+from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host import data_directory, endpoint, safe_paths, service_names, syncing, system
 from keystead.host.advice import format_command
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
 from keystead.host.config.service_table import TLS_KEY_FILE
+from keystead.host.cores import MIN_MODULES_IN_NEW_DOMAIN
 from keystead.host.restore_marker import require_no_unfinished_restore
-from keystead.host.setup_record import read_setup_record, write_setup_record
 from keystead.host.small_files import read_small_file
-from keystead.host.terminal import print_json, print_lines, print_message
 from keystead.output.printing import print_result
+from keystead.output.result import Remark, Result
 from keystead.primitives import presence
 from keystead.primitives.openssh import OperatorKey
 from keystead.primitives.randomness import SystemRandomness
@@ -59,16 +55,16 @@ class InitReport(msgspec.Struct, frozen=True):
     """Commands that the operator runs next to start Keystead."""
 
 
-def initialize_host(
-    options: HostOptions, operator_keys: Sequence[Path], credentials: Path | None, *, as_json: bool
-) -> int:
-    """Create the files of a host, and print the next steps. A host that is already set up is left unchanged.
+def initialize_host(options: HostOptions, operator_keys: Sequence[Path], credentials: Path | None) -> Result:
+    """Create the files of a host, and name the next steps. A host that is already set up is left unchanged.
 
     ``operator_keys`` has one key file for each person who may approve changes to the domain.
     """
     # Absolute, since the first start changes the working directory.
     keys = [key.absolute() for key in operator_keys]
     credentials = None if credentials is None else credentials.absolute()
+    requested = replace(options, operator_keys=tuple(keys) or options.operator_keys)
+    options = chosen_settings.complete_options(requested, MIN_MODULES_IN_NEW_DOMAIN)
     operators = _index_key_files_by_operator(keys, options)
     directory_for_secrets = keys[0].parent if keys else Path.cwd()
     for path in (*keys, *options.recovery_keys, *([] if credentials is None else [credentials])):
@@ -85,25 +81,29 @@ def initialize_host(
 
     with production_host.lock_host(options, starts_later=not options.start) as incoming:
         if (complete := production_host.find_complete_installation(incoming, options)) is not None:
-            unapplied = report_unapplied_options(options, complete, keys, credentials, is_new=False)
-            refuse_new_options(options, unapplied)
-            if as_json or not options.takes_over:
-                _report_that_host_is_already_set_up(complete, options.state_directory, unapplied, as_json=as_json)
+            result = _describe_complete_host(complete, requested)
         else:
             host = _install_host(incoming, options, operators)
             if keys:
                 _move_operator_key(incoming.path, keys[0])
-            _record_operator_keys(options.state_directory, keys)
             root_user = endpoint.read_credentials(incoming.path)
             if root_user is not None:
                 credentials = credentials or root_key.choose_file(directory_for_secrets, root_user)
                 _ensure_secret(credentials, root_key.format_credentials_file(root_user))
-            _print_report(_build_report(host, keys, root_user, credentials), has_pods=has_pods, as_json=as_json)
-            record_first_options(options)
             production_host.remove_staging_directory(incoming)
-            report_unapplied_options(options, host.installation, keys, credentials, is_new=True)
+            result = _describe_new_host(_build_report(host, keys, root_user, credentials), requested)
         production_host.warn_about_unencrypted_disks(options)
-    return print_result(take_over.start_and_take_over(options, identities))
+    try:
+        started = take_over.start_and_take_over(options, identities)
+    except OperatorError:
+        print_result(result)  # a repetition would not say where the new keys are
+        raise
+    return replace(
+        result,
+        changed=result.changed or started.changed,
+        remarks=[*result.remarks, *started.headlines, *started.remarks],
+        status=started.status,
+    )
 
 
 def _check_kind_of_host(options: HostOptions, keys: Sequence[Path]) -> None:
@@ -283,19 +283,11 @@ def _ensure_secret(path: Path, content: bytes) -> None:
         files.write_secret(path, content)
 
 
-def _record_operator_keys(state: Path, keys: Sequence[Path]) -> None:
-    """Remember the key files, so that ``keystead status`` can tell whether they are still on the host."""
-    write_setup_record(state, msgspec.structs.replace(read_setup_record(state), operator_keys=tuple(map(str, keys))))
-
-
-def _print_report(report: InitReport, *, has_pods: bool, as_json: bool) -> None:
-    if as_json:
-        print_json(report)
-        return
+def _describe_new_host(report: InitReport, options: HostOptions) -> Result:
     obsolete = [key for key in report.operator_keys if signing.is_key_obsolete(Path(key), Path(report.data))]
     keys = [key for key in report.operator_keys if presence.exists(Path(key)) and key not in obsolete]
-    print_lines(
-        "this host is ready to start",
+    lines = [
+        "this host is set up" if options.start else "this host is ready to start",
         f"  endpoint        {report.endpoint}",
         f"  region          {report.region}",
         f"  account         {report.account_id}",
@@ -305,25 +297,30 @@ def _print_report(report: InitReport, *, has_pods: bool, as_json: bool) -> None:
         f"  operator's key  {', '.join(keys) or 'where you keep it'}",
         *(f"  obsolete key    {key}, which no current operator has" for key in obsolete),
         f"  access key      {f'in {report.credentials}' if report.credentials else 'as before'}",
-    )
+    ]
+    notes = []
     if len(keys) == 1:
-        print_message("the operator's key governs the domain: move it to a safe place on another host")
+        notes.append("the operator's key governs the domain: move it to a safe place on another host")
     elif keys:
-        print_message("these keys govern the domain: give each to its owner, and keep none of them on this host")
-    if has_pods:
-        print_message("apply the objects with a new --namespace, and install the chart: see docs/how-to/kubernetes.md")
+        notes.append("these keys govern the domain: give each to its owner, and keep none of them on this host")
+    if DEPLOYMENT_TARGETS[options.layout].has_pods:
+        notes.append("apply the objects with a new --namespace, and install the chart: see docs/how-to/kubernetes.md")
     elif keys:
-        print_message(
+        notes.append(
             f"{format_command('status')} shows how to test a copy and delete the key here, and what else the host lacks"
         )
-    for line in report.next:
-        print_message(f"next: {line}")
+    notes += [f"next: {line}" for line in report.next]
+    unapplied = chosen_settings.list_unapplied_options(options, is_new=True)
+    return Result(report=report, changed=True, lines=lines, remarks=[*unapplied.values(), *map(Remark, notes)])
 
 
-def _report_that_host_is_already_set_up(
-    installation: data_directory.Installation, state: Path, unapplied: list[str], *, as_json: bool
-) -> None:
-    if as_json:
-        print_json({"domain": installation.domain, "data": str(state), "unapplied_options": unapplied})
-    print_message(f"{state} is complete already; no key and no setting was changed")
-    print_message(f"for another access key of the root user: {format_command('principal', 'key', 'root', data=state)}")
+def _describe_complete_host(installation: data_directory.Installation, options: HostOptions) -> Result:
+    state, unapplied = options.state_directory, chosen_settings.list_unapplied_options(options, is_new=False)
+    adding = f"for another access key of the root user: {format_command('principal', 'key', 'root', data=state)}"
+    verdict = Remark(f"{state} is complete already; no key and no setting was changed", [adding])
+    return Result(
+        report={"domain": installation.domain, "data": str(state), "unapplied_options": list(unapplied)},
+        changed=False,
+        headlines=[] if options.takes_over else [verdict],
+        remarks=list(unapplied.values()),
+    )

@@ -15,16 +15,11 @@ import msgspec
 from keystead.admin.domain import files
 from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.setup import production_host
+from keystead.admin.provision.setup import chosen_settings, production_host
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.admin.provision.setup.inherit import inherit_options
 from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.admin.provision.setup.unapplied_options import (
-    record_first_options,
-    refuse_new_options,
-    report_unapplied_options,
-)
 from keystead.backup.settings.reading import read_settings
 from keystead.backup.settings.value import InstallationSettings
 from keystead.backup.state import clones, copy_mark
@@ -46,7 +41,7 @@ from keystead.host.data_directory import DOMAIN_DIRECTORY, DataDirectory, Instal
 from keystead.host.questions import require_yes
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.service_permissions import OPERATOR_PERMISSION_BY_SERVICE
-from keystead.host.terminal import ExitStatus, print_json, print_lines, print_message
+from keystead.host.terminal import print_message
 from keystead.output.formatting import format_command
 from keystead.output.result import Remark, Result
 from keystead.persistence.domain.domain_directory import DATA_FORMAT_LEVEL_FILE
@@ -206,7 +201,7 @@ def create_invitation(root: Path, address: str | None) -> Invitation:
     if not address:
         raise UsageError(
             "this host does not know its own address",
-            'give it with --address HOST:PORT, or set address = "HOST:PORT" in /etc/keystead/link.toml',
+            'give it with --address HOST:PORT, or set address = "HOST:PORT" in /etc/keystead/keystead.toml',
         )
     service_config.parse_tcp_address(address)
     if installation.repository is None:
@@ -357,8 +352,9 @@ def _write_file_listing_other_hosts(root: Path, hosts: list[PeerHost]) -> bool:
     return True
 
 
-def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) -> int:
-    """Create the files of a new host, and print the next steps. A host that is already set up is left unchanged."""
+def join_domain(requested: HostOptions, invitation: Invitation) -> Result:
+    """Create the files of a new host, and name the next steps. A host that is already set up is left unchanged."""
+    options = chosen_settings.complete_options(requested, minimum_modules=1)
     if DEPLOYMENT_TARGETS[options.layout].has_pods:
         raise UsageError(
             "'keystead join' does not support Kubernetes, where the Helm chart creates every pod",
@@ -370,10 +366,8 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         complete = production_host.find_complete_installation(incoming, options)
         _require_invited_domain(complete or incoming.read_installation(), invitation)
         if complete is not None:
-            refuse_new_options(options, report_unapplied_options(options, complete, is_new=False))
-            _print_already_set_up(complete, options.state_directory, as_json=as_json)
             production_host.start_services(options)
-            return ExitStatus.DONE
+            return _describe_complete_host(complete, requested)
         production_host.check_certificates_readable(options)
         production_host.check_certificate_periods(options)
         if incoming.read_installation() is None:
@@ -386,17 +380,10 @@ def join_domain(options: HostOptions, invitation: Invitation, *, as_json: bool) 
         content = files.read_document(incoming.path / JOIN_REQUEST_FILE)
         system.HostDisk(host.state, public=True).write(JOIN_REQUEST_FILE, content)
         _write_file_listing_other_hosts(options.root, invitation.hosts)
-        _print_report(_build_report(host, msgspec.json.decode(content, type=HostJoinRequest)), as_json=as_json)
-        record_first_options(options)
         production_host.remove_staging_directory(incoming)
-        report_unapplied_options(options, host.installation, is_new=True)
         production_host.warn_about_unencrypted_disks(options)
-        print_message(
-            "this host lacks the installation's certificates and backups, so keep it out of the load balancer for now",
-            f"once a quorum has approved it, ask for them: {format_command(*_SETTINGS_REQUEST, root=options.root)}",
-        )
     production_host.start_services(options)
-    return ExitStatus.DONE
+    return _describe_new_host(_build_report(host, msgspec.json.decode(content, type=HostJoinRequest)), requested)
 
 
 def _require_migrated_domain(invitation: Invitation) -> None:
@@ -476,22 +463,22 @@ def _create_join_request(directory: DataDirectory, options: HostOptions, invitat
     )
 
 
-def _print_already_set_up(installation: Installation, state: Path, *, as_json: bool) -> None:
-    """Report that the host is already set up, and print the fingerprint of its join request if that still exists."""
+def _describe_complete_host(installation: Installation, options: HostOptions) -> Result:
+    """Report that the host is already set up, with the fingerprint of its join request if that still exists."""
+    state, unapplied = options.state_directory, chosen_settings.list_unapplied_options(options, is_new=False)
     file = state / JOIN_REQUEST_FILE
     fingerprint = compute_host_fingerprint(read_join_request(file)[1]) if presence.exists(file) else ""
-    if as_json:
-        print_json({"domain": installation.domain, "data": str(state), "host_fingerprint": fingerprint})
-    print_message(f"{state} is complete already; nothing was changed")
-    if fingerprint:
-        print_message(f"the fingerprint of this host is {fingerprint}")
+    details = [f"the fingerprint of this host is {fingerprint}"] if fingerprint else []
+    return Result(
+        report={"domain": installation.domain, "data": str(state), "host_fingerprint": fingerprint},
+        changed=False,
+        headlines=[Remark(f"{state} is complete already; nothing was changed", details)],
+        remarks=list(unapplied.values()),
+    )
 
 
-def _print_report(report: JoinReport, *, as_json: bool) -> None:
-    if as_json:
-        print_json(report)
-        return
-    print_lines(
+def _describe_new_host(report: JoinReport, options: HostOptions) -> Result:
+    lines = [
         "this host is ready to join the domain",
         f"  endpoint        {report.endpoint}",
         f"  region          {report.region}",
@@ -500,10 +487,15 @@ def _print_report(report: JoinReport, *, as_json: bool) -> None:
         f"  data            {report.data}",
         f"  application     {report.application}",
         f"  fingerprint     {report.host_fingerprint}",
-    )
-    print_message(f"next: copy {report.application} to another host, and have a quorum approve it there:")
-    print_message(
-        f"  {format_command('domain', 'request', 'add-host', JOIN_REQUEST_FILE, data=production.STATE_DIRECTORY)}"
-    )
-    for line in report.next:
-        print_message(f"next: {line}")
+    ]
+    requesting = format_command("domain", "request", "add-host", JOIN_REQUEST_FILE, data=production.STATE_DIRECTORY)
+    remarks = [
+        *chosen_settings.list_unapplied_options(options, is_new=True).values(),
+        Remark(f"next: copy {report.application} to another host, and have a quorum approve it there:", [requesting]),
+        *(Remark(f"next: {line}") for line in report.next),
+        Remark(
+            "this host lacks the installation's certificates and backups, so keep it out of the load balancer for now",
+            [f"once a quorum has approved it, ask for them: {format_command(*_SETTINGS_REQUEST, root=options.root)}"],
+        ),
+    ]
+    return Result(report=report, changed=True, lines=lines, remarks=remarks)

@@ -21,7 +21,7 @@ from keystead.admin.common import systemd_units
 from keystead.admin.database_options import build_pgpass_content, check_database_url, require_verified_server
 from keystead.admin.domain import files
 from keystead.admin.provision import up
-from keystead.admin.provision.changes import disk_encryption
+from keystead.admin.provision.changes import disk_encryption, settings_checks
 from keystead.admin.provision.database import database_setup
 from keystead.admin.provision.setup import certificate_checks, host_check, install_files, storage_setup
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
@@ -29,11 +29,9 @@ from keystead.admin.provision.setup.host_options import HostOptions, Provisioned
 from keystead.admin.provision.upgrade import manual_install
 from keystead.backup.settings.value import SETTINGS_FILE
 from keystead.backup.state import copy_mark
-from keystead.bootstrap.runtime import service_config
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable, UnreachableError, UsageError
 from keystead.host import data_directory, endpoint, listener, safe_paths, service_names, terminal
 from keystead.host.config import pods, production, schema
-from keystead.host.config.host_settings import TlsServerSettings
 from keystead.host.config.service_table import list_database_clients, select_tls_servers
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.endpoint import warn_of_uncertain_name
@@ -70,8 +68,6 @@ def lock_host(options: HostOptions, *, starts_later: bool = False) -> Iterator[D
     options or an unsuitable host before anything is created.
     """
     _check_options(options)
-    for name, server in select_tls_servers(options).items():
-        _check_tls_server(name, server, options)
     host_check.require_suitable_host(options, starts_later=starts_later)
     DEPLOYMENT_TARGETS[options.layout].install_prerequisites(options.root)
     accounts = DEPLOYMENT_TARGETS[options.layout].read_accounts(options.root)
@@ -303,19 +299,13 @@ def _check_options(options: HostOptions) -> None:
         raise UsageError(
             "a database password is not used with SQLite", "omit --database-password-file, or give --database"
         )
-    up.check_issuer_hosts(options.issuer_hosts)
     up.check_identity_names(options.identity_names, has_service=options.identity)
     DEPLOYMENT_TARGETS[options.layout].check_options(options)
     if options.start and not (DEPLOYMENT_TARGETS[options.layout].has_units and options.root == Path("/")):
         raise UsageError("--start requires the systemd layout, and cannot be combined with --root", "omit --start")
     _check_certificate(options)
     _check_identity_certificate(options)
-    if options.address:
-        service_config.parse_tcp_address(options.address)
-        if not options.name:
-            raise UsageError(
-                "a host needs a name before other hosts can connect to it", "specify --name, or omit --address"
-            )
+    _check_services(options)
     if options.name and not is_valid_host_or_operator_name(options.name):
         raise UsageError(f"{options.name!r} is not a valid host name", "use a short lowercase name, such as host-a")
 
@@ -356,21 +346,16 @@ def _check_identity_certificate(options: HostOptions) -> None:
         certificate_checks.check_certificate_files(certificate, key, options.root)
 
 
-def _check_tls_server(name: str, server: TlsServerSettings, options: HostOptions) -> None:
-    """Raise OperatorError if a service would share the front end's port or TLS key, or has unusable TLS files."""
-    if server.port == options.port:
-        raise UsageError(
-            f"the {name} service cannot use port {server.port}, because the front end uses it",
-            f"choose another port with --{name}-port",
-        )
-    if server.tls_cert is not None and server.tls_key is not None:
-        if server.tls_key == options.tls_key:
-            raise UsageError(
-                f"the {name} service must not share the front end's TLS key: "
-                "a compromised front end could impersonate the service",
-                f"specify a certificate with another key, or omit --{name}-tls-cert for a generated one",
-            )
-        certificate_checks.check_certificate_files(server.tls_cert, server.tls_key, options.root)
+def _check_services(options: HostOptions) -> None:
+    """Raise OperatorError if a service could not start with the configuration that it would get."""
+    settings_checks.check_values(options)
+    for server in select_tls_servers(options).values():
+        if server.tls_cert is not None and server.tls_key is not None:
+            certificate_checks.check_certificate_files(server.tls_cert, server.tls_key, options.root)
+    modules = dict.fromkeys(service_names.list_initial_modules(options.modules), False)
+    settings = production.ProductionSettings(**options.to_settings_dict() | {"region": ""}, domain="", modules=modules)
+    configurations = production.build_configurations(settings)
+    settings_checks.check_services(configurations, list(configurations))
 
 
 @contextmanager
@@ -466,6 +451,8 @@ def _build_production_settings(
     if options.tls_cert is not None:
         names = up.read_certificate_names(install_files.prepend_root_directory(options.root, options.tls_cert))
     fixed = {"region": installation.region, "account_id": installation.account_id, "database": installation.repository}
+    if options.database_password == incoming / production.STAGED_PASSWORD_FILE:
+        fixed["database_password"] = None
     return production.ProductionSettings(
         **options.to_settings_dict() | fixed,
         domain=installation.domain,
@@ -474,6 +461,7 @@ def _build_production_settings(
         has_database_credentials=options.has_database_credentials,
         known_as=listener.choose_public_host_name(options.host, names, options.public_name),
         metrics_host=DEPLOYMENT_TARGETS[options.layout].metrics_host,
+        has_units=DEPLOYMENT_TARGETS[options.layout].has_units,
     )
 
 

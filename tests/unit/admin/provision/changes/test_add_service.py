@@ -3,14 +3,12 @@
 import json
 import shutil
 import stat
-import tomllib
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from keystead.admin.domain import files
-from keystead.admin.provision.changes import service_restarts
 from keystead.admin.provision.setup.deployment_targets import KubernetesTarget
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.backup.state import copy_mark
@@ -26,7 +24,7 @@ from keystead.host.endpoint import read_endpoint_file
 from keystead.host.terminal import ExitStatus
 from keystead.primitives.openssh import OperatorPublicKey
 from tests.certificates import create_localhost_certificate
-from tests.unit.admin.provision.host_files import DATABASE, make_host, read_all, read_configurations
+from tests.unit.admin.provision.host_files import DATABASE, apply_settings, make_host, read_all, read_configurations
 
 OPTIONS = {
     "storage": ("--object-store", "https://s3.example", "--object-store-credentials", "access-key"),
@@ -90,26 +88,13 @@ def test_the_request_admits_the_key_under_the_name_of_the_host(
 @pytest.mark.slow
 def test_a_repetition_completes_an_interrupted_command_with_the_same_keys(service: str) -> None:
     root = make_host("host")
-    shutil.copy(root / "etc/keystead/metrics.toml", "metrics.toml")
+    shutil.copy(root / "etc/keystead/applied/settings.json", "settings.json")
     assert run_add_service(root, service) == 0
     complete = read_all(root)
-    shutil.copy("metrics.toml", root / "etc/keystead")
+    shutil.copy("settings.json", root / "etc/keystead/applied")
     Path("1-add-operator.request").unlink(missing_ok=True)
     assert run_add_service(root, service) == 0
     assert read_all(root) == complete
-
-
-def test_manual_configuration_edits_are_preserved() -> None:
-    """A file whose layout cannot be edited by lines is rewritten, and kept beside the new one."""
-    folder = make_host("host") / "etc/keystead"
-    module, metrics = folder / "module-1.toml", folder / "metrics.toml"
-    module.write_text(f'# Our own.\naudit_listen = "unix:/run/own.sock"\n{module.read_text()}')
-    metrics.write_text(inline := 'port = 1  # ours\nprocesses = { link = "unix:l" }\n')
-    edited = module.read_text()
-    assert run_add_service(Path("host"), "events") == 0
-    assert module.read_text() == edited
-    assert tomllib.loads(metrics.read_text())["processes"].keys() == {"link", "events"}
-    assert (folder / "metrics.toml.former").read_text() == inline
 
 
 def test_key_stores_are_in_the_database_that_continuous_backups_read(capsys: pytest.CaptureFixture[str]) -> None:
@@ -121,20 +106,17 @@ def test_key_stores_are_in_the_database_that_continuous_backups_read(capsys: pyt
     assert "of the database" in (root / password).read_text()
     assert "continuous backups miss" not in capsys.readouterr().err
 
-    file = root / "etc/keystead/keystores.toml"
-    file.write_text(file.read_text().replace("register =", "# register ="))
+    assert apply_settings(root, '[overrides.keystores]\nregister = ""') == 0
     assert run_add_service(root, "keystores") == 0
     assert "continuous backups miss" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(("options", "days"), [((), 5), (("--audit-keep", "30"), 30)])
-def test_only_an_explicit_option_replaces_an_edit(options, days, capsys) -> None:
+def test_only_an_explicit_option_replaces_a_setting(options, days) -> None:
     root = make_host("host")
-    file = root / "etc/keystead/module-2.toml"
-    file.write_text(f"audit_keep = 5\n{file.read_text()}")
+    assert apply_settings(root, "audit_keep = 5") == 0
     assert run_add_service(root, "audit", "--audit-archive", "/archive", *options) == 0
-    assert read_configurations(root)["module-2"]["audit_keep"] == days
-    assert ("audit_keep in module-2.toml" in capsys.readouterr().err) == bool(options)
+    assert read_configurations(root)["module-2"].get("audit_keep", 30) == days
 
 
 def test_only_a_new_key_store_service_announces_the_preview(capsys):
@@ -154,14 +136,12 @@ def test_a_new_key_store_service_in_a_copy_is_a_copy() -> None:
     assert copy_mark.has_originals_key_stores(root / "var/lib/keystead")
 
 
-def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> None:
+def test_modules_trust_a_new_key_store_service() -> None:
     root = make_host("host", *OPTIONS["storage"])
-    module = root / "etc/keystead/module-1.toml"
-    module.write_text(f'key_stores = ["/etc/keystead/other.pub"]\n{module.read_text()}')
     (root / "etc/keystead/key-stores.toml").write_text('proxies = { "xks.example" = "192.0.2.2:443" }\n')
     assert run_add_service(root, "keystores") == 0
     found = read_configurations(root)
-    assert found["module-1"]["key_stores"] == ["/etc/keystead/other.pub", "/etc/keystead/keystores.pub"]
+    assert found["module-1"]["key_stores"] == ["/etc/keystead/keystores.pub"]
     assert found["authentication"]["key_stores"] == ["/etc/keystead/keystores.pub"]
     for role in ("cryptography", "storage"):
         assert found[role]["regions"][0]["key_stores"] == found["keystores"]["listen"]
@@ -177,7 +157,7 @@ def test_modules_trust_a_new_key_store_service_beside_those_of_other_hosts() -> 
         (("kmip", "--kmip-tls-cert", "/etc/kmip.pem"), "a certificate and its key"),
         (("kmip", "--kmip-tls-cert", "kmip.pem", "--kmip-tls-key", "kmip.key"), "absolute paths"),
         (("kmip", "--kmip-tls-name", "https://kmip.example"), "not a host name"),
-        (("kmip", "--kmip-port", "7600"), "cannot use port 7600, because the front end uses it"),
+        (("kmip", "--kmip-port", "7600"), "cannot both use port 7600"),
         (("audit", "--audit-archive", "relative"), "absolute path"),
         (("fetcher", "--issuer-host", "other.example"), "already has the fetcher service"),
         (("audit", "--audit-archive", "/archive\nUser=root"), "cannot be printed"),
@@ -198,21 +178,19 @@ def test_bad_input_changes_nothing(
 def test_the_identity_service_never_shares_the_key_of_the_front_end(capsys: pytest.CaptureFixture[str]) -> None:
     root = make_host("host")
     certificate, key = (f"/{path.relative_to(root)}" for path in create_localhost_certificate(root / "etc"))
-    front_end = root / "etc/keystead/cryptography.toml"
-    text = front_end.read_text().replace(str(production.CERTIFICATE_FILE), certificate)
-    front_end.write_text(text.replace(str(production.CERTIFICATE_KEY_FILE), key))
-    for options in ((), ("--identity-tls-cert", certificate, "--identity-tls-key", key)):
-        assert run_add_service(root, "identity", *options) == ExitStatus.USAGE
-        assert "the identity service needs its own TLS key" in capsys.readouterr().err
-    assert run_add_service(root, "kmip", "--kmip-tls-cert", certificate, "--kmip-tls-key", key) == ExitStatus.USAGE
-    assert "the kmip service must not share the front end's TLS key" in capsys.readouterr().err
+    own = ("--tls-cert", certificate, "--tls-key", key, "--replace-authority")
+    assert run_cli(["host", "endpoint", "--root", str(root), *own]) == 0
+    for service in ("identity", "kmip"):
+        options = (f"--{service}-tls-cert", certificate, f"--{service}-tls-key", key)
+        assert run_add_service(root, service, *options) == ExitStatus.USAGE
+        assert f"the {service} service needs its own TLS key" in capsys.readouterr().err
 
 
 def test_a_host_without_the_kmip_service_has_no_trace_of_it() -> None:
     root = make_host("host", "--identity", "--events")
     for path, content in read_all(root).items():
         assert "kmip" not in str(path)
-        names_paths = path.name in {"setup.json", "certificates.json", "first-options.json"}
+        names_paths = path.name in {"keystead.toml", "settings.json", "certificates.json"}
         assert b"kmip" not in content or names_paths or path.name in {"passwd", "group"}, path
 
 
@@ -243,16 +221,8 @@ def test_the_kmip_service_uses_the_modules_and_authentication_services_of_other_
     assert joined.regions[0].remote_modules == ["unix:host-b/module-1"]
 
 
-def test_modules_restart_last_and_only_for_services_that_concern_them() -> None:
-    configured = ["module-1", "module-2", "authentication", "cryptography", "link"]
-    assert service_restarts.list_dependent_services("storage", configured) == []
-    assert service_restarts.list_dependent_services("keystores", configured) == [*configured[2:4], *configured[:2]]
-
-
 def test_a_port_for_a_service_that_exists_is_not_ignored_silently(capsys: pytest.CaptureFixture[str]) -> None:
     root = make_host("host", *INIT_OPTIONS["kmip"])
     capsys.readouterr()
-    assert run_add_service(root, "kmip", "--kmip-port", "5698") == ExitStatus.USAGE
-    printed = capsys.readouterr().err
-    assert "already had the kmip service" in printed
-    assert "--kmip-port" in printed
+    assert run_add_service(root, "kmip", "--kmip-port", "5698") == ExitStatus.REFUSED
+    assert "already has the kmip service, and this would change kmip.port: 5697 -> 5698" in capsys.readouterr().err

@@ -26,7 +26,7 @@ def host(request, tmp_path):
 
 
 def run_advised(capsys):
-    advised = re.findall("then: keystead (.*)", capsys.readouterr().err)[-1]
+    advised = re.findall("then: keystead (.*)", capsys.readouterr().out)[-1]
     assert run_cli(shlex.split(answer_questions(advised))) == 0
 
 
@@ -92,4 +92,4 @@ def test_new_certificates_are_backed_up(tmp_path, command):
 def test_certificates_from_standard_input_are_not_cut_off(tmp_path, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(bytes(MAX_FILE_BYTES + 1))))
     with pytest.raises(ForbiddenError, match="larger than 4 MiB"):
-        add_certificates(tmp_path, "-", is_for_kmip=False, as_json=False)
+        add_certificates(tmp_path, "-", is_for_kmip=False)

@@ -5,10 +5,13 @@ import shlex
 import sys
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.admin.domain.trust_advice import describe_remaining_tls_keys
 from keystead.admin.kmip.server import describe_server
+from keystead.admin.provision.changes.apply import record_settings
 from keystead.admin.provision.changes.host_trust import inherit_certificates
+from keystead.admin.provision.existing_host import read_settings
 from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import RemoveHost
 from keystead.host.certificate_store import read_certificates, read_chains
@@ -56,7 +59,7 @@ def test_the_advised_commands_lock_a_removed_host_out(hosts, tmp_path, capsys):
     assert run_step(step, hosts) == 0
     both = hosts[0].read()
     assert removed.list_accepted(both) == ALL
-    while advised := re.search("then: keystead (.*)", capsys.readouterr().err):
+    while advised := re.search("then: keystead (.*)", capsys.readouterr().out):
         assert run_cli(shlex.split(answer_questions(advised[1]))) == 0
         assert all(host.list_accepted(both) == host.list_accepted(hosts[1].read()) == ALL for host in hosts)
     assert not removed.list_accepted(hosts[0].read() + hosts[1].read())
@@ -64,7 +67,7 @@ def test_the_advised_commands_lock_a_removed_host_out(hosts, tmp_path, capsys):
 
 def test_renewing_says_which_clients_the_switch_locks_out(hosts, capsys):
     assert run_step("renew", hosts) == 0
-    assert "a client with the old file fails from the next step on" in capsys.readouterr().err
+    assert "a client with the old file fails from the next step on" in capsys.readouterr().out
 
 
 def test_no_host_may_be_left_out(hosts, capsys):
@@ -73,8 +76,7 @@ def test_no_host_may_be_left_out(hosts, capsys):
 
 
 def test_hosts_of_another_installation_are_not_trusted(hosts):
-    file = hosts[1].etc / "cryptography.toml"
-    file.write_text(re.sub("[0-9a-f]{64}", "a" * 64, file.read_text()))
+    record_settings(hosts[1].root, replace(read_settings(hosts[1].root), domain="a" * 64))
     assert run_step("share", hosts) == ExitStatus.REFUSED
     assert not hosts[1].list_accepted(hosts[0].read())
 
@@ -82,6 +84,6 @@ def test_hosts_of_another_installation_are_not_trusted(hosts):
 @pytest.mark.parametrize(("step", "reason"), [("switch", "different trust files"), ("retire", "a host still presents")])
 def test_an_interrupted_renewal_must_be_completed_first(hosts, capsys, step, reason):
     hosts[1].run("host trust renew")
-    assert "this did not include a" in capsys.readouterr().err
+    assert "this did not include a" in capsys.readouterr().out
     assert run_step(step, hosts) == ExitStatus.REFUSED
     assert reason in capsys.readouterr().err

@@ -3,6 +3,7 @@
 import shlex
 from pathlib import Path
 
+from keystead.admin.provision.changes.apply import record_values
 from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import QuorumRules
 from keystead.host.certificate_store import STORE_FILE, read_servers
@@ -54,8 +55,7 @@ class TlsHost:
         """Replace the TLS files with those that version 0.5 would have written."""
         for file in (self.state / STORE_FILE, *self.etc.glob("*.pem")):
             file.unlink()
-        if (storage := self.etc / "storage.toml").exists():
-            storage.write_text(storage.read_text().replace("storage.pem", "tls.pem"))
+        record_values(self.root, overrides={"storage": {"tls_cert": "/etc/keystead/tls.pem"}})
         pairs = {}
         for server in read_servers(self.root).values():
             certificate, key = pairs.setdefault(server.tls_cert, create_released_certificate(NAME))

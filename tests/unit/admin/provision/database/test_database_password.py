@@ -4,12 +4,14 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.provision.changes.single_settings import replace_password
 from keystead.admin.provision.database import database_password
 from keystead.host import open_directories
 from keystead.host.config import production
-from keystead.host.config.toml_io import dump
-from keystead.host.data_directory import INSTALLATION_FILE, Installation
 from keystead.host.system import HostDisk
+from keystead.output.printing import TerminalDialog
+from keystead.output.result import Result
+from tests.unit.admin.provision.host_files import make_host
 
 ROLES = ["authentication", "coordinator", "cryptography"]
 
@@ -22,14 +24,18 @@ def state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         pass
 
     monkeypatch.setattr(database_password, "require_usable_database", accept)
-    state = tmp_path / production.STATE_DIRECTORY.relative_to("/")
-    installation = Installation("111122223333", "eu-central-1", "00" * 32, "postgresql://keystead@db.example/keystead")
-    HostDisk(state).write(str(INSTALLATION_FILE), dump(installation).encode())
+    monkeypatch.chdir(tmp_path)
+    Path("password").write_text("former\n")
+    state = make_host(".") / production.STATE_DIRECTORY.relative_to("/")
     for role in ROLES:
         HostDisk(state / role).write(production.PASSWORD_FILE, b"*:*:*:*:former\n")
     HostDisk(state / "storage").write(production.PASSWORD_FILE, b"*:*:*:*:own\n")
     (tmp_path / "new").write_text("new\n")
     return state
+
+
+def run_password(root: Path) -> Result:
+    return replace_password(root, root / "new", TerminalDialog())
 
 
 @pytest.mark.parametrize("replaced", range(len(ROLES) + 1))
@@ -48,15 +54,14 @@ def test_an_interrupted_replacement_can_be_repeated(
     monkeypatch.setattr(open_directories, "move_file_into_directory", interrupted)
     if replaced < len(ROLES):
         with pytest.raises(KeyboardInterrupt):
-            database_password.replace_password(tmp_path, tmp_path / "new", as_json=True)
+            run_password(tmp_path)
     monkeypatch.setattr(open_directories, "move_file_into_directory", move)
-    database_password.replace_password(tmp_path, tmp_path / "new", as_json=True)
+    run_password(tmp_path)
     found = {path.parent.name: path.read_text().strip() for path in state.glob(f"*/{production.PASSWORD_FILE}")}
     assert found == dict.fromkeys(ROLES, "*:*:*:*:new") | {"storage": "*:*:*:*:own"}
 
 
 @pytest.mark.usefixtures("state")
-def test_the_current_password_is_not_called_new(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    for message in ("use the new password", "nothing was changed"):
-        database_password.replace_password(tmp_path, tmp_path / "new", as_json=False)
-        assert message in capsys.readouterr().err
+def test_the_current_password_is_not_called_new(tmp_path: Path) -> None:
+    for message in ("use the password in", "nothing was changed"):
+        assert message in run_password(tmp_path).lines[0]

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from keystead.admin.provision.changes.apply import install_settings
 from keystead.admin.provision.database import grow
 from keystead.admin.provision.database.switch import DatabaseSwitch
 from keystead.admin.provision.setup.host_options import HostOptions
@@ -43,15 +44,15 @@ def test_a_grown_host_is_configured_like_a_new_one(settings: production.Producti
     grown = replace(
         settings, database=OPTIONS.database, has_database_credentials=True, name="host-a", address=OPTIONS.address
     )
-    assert current | grow.plan_configurations(current, OPTIONS) == production.build_configurations(grown)
+    assert current | grow.plan_configurations(current, grown) == production.build_configurations(grown)
 
 
 @pytest.mark.parametrize("service", ["coordinator", "cryptography"])
 def test_a_service_with_another_database_is_refused(service: str) -> None:
     current = production.build_configurations(BARE)
     current[service] = toml_io.replace_fields(current[service], {"repository": "/srv/keys.sqlite"})
-    with pytest.raises(ForbiddenError, match=f"repository in {service}"):
-        grow.plan_configurations(current, OPTIONS)
+    with pytest.raises(ForbiddenError, match=f"repository of the {service}"):
+        grow.plan_configurations(current, BARE)
 
 
 @pytest.fixture
@@ -61,8 +62,7 @@ def options(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> HostOptions:
     state.mkdir(parents=True)
     (state / "installation.toml").write_text(toml_io.dump(Installation("0", "r", "00")))
     service_names.write_module_list(state, ("module-1",))
-    for name, configuration in production.build_configurations(BARE).items():
-        HostDisk(tmp_path / "etc/keystead").write(f"{name}.toml", toml_io.dump(configuration).encode())
+    install_settings(tmp_path, BARE)
     monkeypatch.setattr(grow, "_ROOT", tmp_path)
     monkeypatch.setattr(grow, "_STATE", state)
     monkeypatch.setattr(grow, "_WORK_DIRECTORY", state / GROWTH_DIRECTORY)

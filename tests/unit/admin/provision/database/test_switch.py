@@ -29,7 +29,8 @@ class Host:
         sqlite.upgrade(self.source)
         (self.source.parents[1] / "installation.toml").write_text(toml_io.dump(Installation("0", "r", "00")))
         self.switch = DatabaseSwitch(root)
-        self.switch.stage({"coordinator": "new"})
+        self.switch.stage({"coordinator.toml": b"new", "settings.json": b"grown"})
+        (root / "etc/keystead/applied").mkdir()
         self.configuration = root / "etc/keystead/coordinator.toml"
         self.configuration.write_text("old")
 
@@ -74,6 +75,7 @@ def test_after_the_switch_the_old_database_accepts_nothing_and_is_removed(host: 
     host.switch.install_staged_files()
     host.switch.remove_old_database()
     assert host.configuration.read_text() == "new"
+    assert {file.read_text() for file in host.configuration.with_name("applied").iterdir()} == {"new", "grown"}
     assert not list(host.source.parent.iterdir())
 
 

@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from keystead.admin.provision.changes.apply import install_settings
 from keystead.admin.provision.setup import compose_host
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.backup.settings.value import InstallationSettings, ServiceSettings
 from keystead.errors import OperatorError
-from keystead.host.config import production, toml_io
+from keystead.host.config import production
 
 RESTORED = InstallationSettings(name="keys.example", services={"cryptography": ServiceSettings({}, has_tls=True)})
 
@@ -26,14 +27,13 @@ def host(tmp_path, monkeypatch) -> HostOptions:
     settings = production.ProductionSettings(
         domain="ab" * 32, region="us-east-1", modules={"module-1": False}, strict=False
     )
-    for name, configuration in production.build_configurations(settings).items():
-        (tmp_path / f"etc/keystead/{name}.toml").write_text(toml_io.dump(configuration))
+    install_settings(tmp_path, settings)
     return options
 
 
 def start(host: HostOptions) -> bool:
     """Return whether the module is strict afterwards."""
-    assert compose_host.initialize_containers(host, [], None, as_json=False) == 0
+    assert compose_host.initialize_containers(host, [], None) == 0
     return tomllib.loads((host.root / "etc/keystead/module-1.toml").read_text()).get("strict", False)
 
 

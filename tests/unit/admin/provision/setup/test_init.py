@@ -58,6 +58,7 @@ from keystead.host.endpoint import RootCredentials, reject_production_data_direc
 from keystead.host.listener import ReloadableCertificate
 from keystead.host.service_names import read_module_list, write_hsm_configuration, write_module_list
 from keystead.identifiers import AccountId, DomainId
+from keystead.output.printing import print_result
 from keystead.persistence.engines import preflight, sqlite
 from keystead.primitives.openssh import OperatorKey, OperatorPublicKey
 from tests.certificates import create_localhost_certificate
@@ -123,7 +124,9 @@ def run_init(root: Path, /, *, as_json: bool = True, **changed: Any) -> int:
     """Run the command with these options."""
     operator_key = changed.pop("operator_key", root.parent / "operator_key")
     credentials = changed.pop("credentials", None)
-    return initialize_host(make_host_options(root, **changed), [operator_key], credentials, as_json=as_json)
+    return print_result(
+        initialize_host(make_host_options(root, **changed), [operator_key], credentials), as_json=as_json
+    )
 
 
 def read_file_mode(path: Path) -> int:
@@ -446,9 +449,7 @@ def test_a_host_cannot_join_a_kubernetes_installation(root: Path) -> None:
     """Their links are in the domain from the start."""
     invitation = Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {})
     with pytest.raises(UsageError, match="does not support Kubernetes"):
-        join_domain(
-            make_host_options(root, layout=DeploymentLayout.KUBERNETES, name="host-b"), invitation, as_json=True
-        )
+        join_domain(make_host_options(root, layout=DeploymentLayout.KUBERNETES, name="host-b"), invitation)
 
 
 def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -462,7 +463,12 @@ def test_a_host_prints_its_fingerprint_again(root: Path, capsys: pytest.CaptureF
     (root / "var" / "lib" / "keystead" / JOIN_REQUEST_FILE).write_bytes(msgspec.json.encode(application))
     capsys.readouterr()
     invitation = Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {})
-    assert join_domain(make_host_options(root, name=host.name, address=host.address), invitation, as_json=True) == 0
+    assert (
+        print_result(
+            join_domain(make_host_options(root, name=host.name, address=host.address), invitation), as_json=True
+        )
+        == 0
+    )
     printed = capsys.readouterr()
     assert json.loads(printed.out)["host_fingerprint"] == compute_host_fingerprint(application.build_change())
     assert compute_host_fingerprint(application.build_change()) in printed.err
@@ -472,7 +478,7 @@ def test_a_host_of_another_domain_is_not_reported_as_joined(root: Path) -> None:
     run_init(root)
     invitation = Invitation("cd" * 32, "", "", "", [], {})
     with pytest.raises(ForbiddenError, match=f"has data of the domain {INSTALLATION_RECORD.domain}"):
-        join_domain(make_host_options(root, name="host-b", address="host-b.example:7601"), invitation, as_json=True)
+        join_domain(make_host_options(root, name="host-b", address="host-b.example:7601"), invitation)
 
 
 def test_no_host_joins_hosts_whose_data_is_not_migrated(root: Path) -> None:
@@ -480,7 +486,7 @@ def test_no_host_joins_hosts_whose_data_is_not_migrated(root: Path) -> None:
     options = make_host_options(root, name="host-b", address="host-b.example:7601")
     invitation = Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {"format-level": b"10"})
     with pytest.raises(ForbiddenError, match="data of format level 10"):
-        join_domain(options, invitation, as_json=True)
+        join_domain(options, invitation)
     assert not (root / "etc" / "keystead").exists()
 
 
@@ -489,7 +495,7 @@ def test_no_host_joins_with_an_expired_certificate(root: Path) -> None:
     tls = {"tls_cert": Path("/certificate.pem"), "tls_key": Path("/key.pem"), "given": frozenset({"--tls-cert"})}
     options = make_host_options(root, name="host-b", address="host-b.example:7601", **tls)
     with pytest.raises(ForbiddenError, match="expired at"):
-        join_domain(options, Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {}), as_json=True)
+        join_domain(options, Invitation(INSTALLATION_RECORD.domain, "", "", "", [], {}))
 
 
 def test_the_operator_key_is_kept_apart(root: Path) -> None:

@@ -13,9 +13,8 @@ import pytest
 
 from keystead.admin.common.systemd_units import find_last_error
 from keystead.admin.provision.setup import root_key
-from keystead.admin.provision.setup.unapplied_options import OPTIONS_OF_THE_RUN
 from keystead.admin.status.readiness import find_missing_items
-from keystead.cli.app import build_cli, run_cli
+from keystead.cli.app import run_cli
 from keystead.core.domain.quorum import QuorumRules
 from keystead.core.domain.state import Permission
 from keystead.host import volumes
@@ -27,7 +26,6 @@ from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
 from keystead.persistence.domain.domain_directory import publish_genesis_document
 from tests.acceptance.production_hosts import ProductionHost
-from tests.certificates import create_localhost_certificate
 from tests.simulators.parties import Parties, make_person, make_quorum_rule
 from tests.unit.admin.provision.host_files import read_all, read_configurations
 
@@ -99,7 +97,7 @@ def test_tls_added_later_gives_the_same_host(services: str) -> None:
 def test_every_service_that_moves_to_another_address_is_named(capsys: Capture) -> None:
     host = Host().init("--identity")
     assert host.run(f"host endpoint {PUBLIC}") == 0
-    assert "the identity service is set to listen on 0.0.0.0 instead of 127.0.0.1" in capsys.readouterr().err
+    assert "the identity service is set to listen on 0.0.0.0" in capsys.readouterr().err
 
 
 def test_a_new_address_is_announced_for_the_clients(capsys: Capture) -> None:
@@ -173,8 +171,8 @@ def test_the_placeholder_declares_no_encryption() -> None:
     ("commands", "message"),
     [
         (["cores 3", "cores 3"], "nothing was changed"),
-        (["cores 3", "cores"], "removed the limit of 3 cores"),
-        (["declare-encryption --withdraw"], "no declaration to withdraw"),
+        (["cores 3", "cores"], "cores: 3 -> 0"),
+        (["declare-encryption --withdraw"], "no disk encryption is declared, as before"),
     ],
 )
 def test_a_command_says_if_it_changes_nothing_or_removes_a_limit(
@@ -182,9 +180,9 @@ def test_a_command_says_if_it_changes_nothing_or_removes_a_limit(
 ) -> None:
     host = Host().init()
     for command in commands:
-        assert message not in capsys.readouterr().err
+        assert message not in capsys.readouterr().out
         assert host.run(f"host {command}") == 0
-    assert message in capsys.readouterr().err
+    assert message in capsys.readouterr().out
 
 
 def test_a_certificate_is_replaced_only_for_other_names() -> None:
@@ -215,70 +213,39 @@ def test_an_endpoint_that_would_not_work_changes_nothing(options: str) -> None:
     assert read_all(host.root) == before
 
 
-def test_the_urls_follow_a_configuration_that_was_edited() -> None:
-    host = Host().init()
-    certificate, key = (path.relative_to(host.root) for path in create_localhost_certificate(host.root))
-    file = host.root / "etc/keystead/cryptography.toml"
-    file.write_text(f'tls_cert = "/{certificate}"\ntls_key = "/{key}"\nport = 8443\n{file.read_text()}')
-    assert re.fullmatch(r"https://.*:8443", read_endpoint_file(host.state).url)
-    file.write_text("damaged")
-    assert read_endpoint_file(host.state).url == "http://127.0.0.1:7600"
-
-
-def test_a_repeated_init_names_the_commands_that_apply_its_options(capsys: Capture) -> None:
-    host = Host().init()
-    options = f"{PUBLIC} --events --cores 3 --issuer-host issuer.example --audit-archive syslog+tls://logs {STORAGE}"
+def test_a_repeated_init_changes_nothing_and_names_each_difference(capsys: Capture) -> None:
+    host = Host().init("--port 8443 --cores 3")
+    assert host.run("host endpoint --port 9443") == 0
     before = read_all(host.root)
     capsys.readouterr()
-    assert host.run(f"init --operator-key ada {options}") == ExitStatus.USAGE
-    assert read_all(host.root) == before
-    for advice in re.findall("to apply: (.*)", capsys.readouterr().err):
-        assert run_advised(advice) == 0
-    capsys.readouterr()
-    host.init(options)
-    assert "not applied" not in capsys.readouterr().err
+    host.init(f"--port 8443 --cores 3 --events --no-strict --kmip --kmip-port 1 --modules 3 {STORAGE} --json")
+    printed = capsys.readouterr()
+    assert re.search(r"port is 9443 in \S+/keystead.toml, and not 8443", printed.err)
+    assert set(json.loads(printed.out)["unapplied_options"]) == {
+        *("--port", "--events", "--strict", "--kmip", "--kmip-port", "--modules"),
+        *("--object-store", "--object-store-credentials"),
+    }
+    assert {path: content for path, content in read_all(host.root).items() if "incoming" not in path.parts} == before
 
 
-def test_a_repeated_init_names_every_option_that_differs(capsys: Capture) -> None:
-    host = Host().init()
-    Path("hsm.toml").write_text('library = "access-key"\ntoken = "t"\npin_file = "access-key"\n')
-    for name in ("a", "b", "c"):
-        (host.root / name).mkdir()
-        create_localhost_certificate(host.root / name)
-    files = [path.name for path in create_localhost_certificate(Path())]
-    certificates = " ".join(
-        f"--{prefix}tls-cert /{name}/{files[0]} --{prefix}tls-key /{name}/{files[1]}"
-        for prefix, name in (("", "a"), ("identity-", "b"), ("kmip-", "c"))
-    )
-    lines = (
-        f"{PUBLIC} --events --cores 3 --issuer-host i.example --audit-archive /archive --audit-keep 1 {STORAGE}",
-        f"{PUBLIC} --public-name keys.example --bounded-history",
-        "--operator-key ben --quorum 2 --account-id 111122223333 --name a --address a:1 --modules 3 --no-strict",
-        f"--identity --identity-name a --kmip --kmip-port 1 {certificates} --device hsm.toml --device hsm.toml",
-        "--kmip --kmip-tls-name a --database postgresql://k@db/k --database-password-file access-key --credentials c",
-    )
-    (host.state / "run" / "first-options.json").unlink()  # as on a host of an earlier version, which is not refused
-    named = set()
-    for line in lines:
-        capsys.readouterr()
-        host.init(f"{line} --json")
-        named |= set(json.loads(capsys.readouterr().out)["unapplied_options"])
-    options = {option.opts[0] for option in build_cli("init").commands["init"].params}
-    # That option is checked against the programs of this machine before it is compared.
-    assert named == options - OPTIONS_OF_THE_RUN - {"--own-database"}
+def test_init_begins_with_a_given_file_whose_comments_stay() -> None:
+    Path("ours.toml").write_text("# ours\nport = 443\ncores = 3\nrotation_age = 86400\n")
+    host = Host().init("--settings ours.toml --cores 4")
+    assert "# ours\nport = 443\ncores = 4\n" in (host.root / "etc/keystead/keystead.toml").read_text()
+    assert read_configurations(host.root)["coordinator"]["rotation_age"] == 86400
 
 
-def test_an_option_of_the_first_init_may_be_repeated_after_the_host_has_changed(capsys: Capture) -> None:
-    host = Host().init("--port 8443")
-    assert host.run("host endpoint --port 9443") == 0
-    host.init("--port=8443")
-    assert "not applied" in capsys.readouterr().err
-    assert host.run("init --operator-key ada --port 443") == ExitStatus.USAGE
+def test_init_keeps_the_values_of_a_file_that_the_host_has(capsys: Capture) -> None:
+    host = Host()
+    HostDisk(host.root / "etc/keystead").write("keystead.toml", b"port = 443\n")
+    found = read_configurations(host.init("--port 8443 --cores 3").root)["cryptography"]
+    assert (found["port"], found["cores"]) == (443, 3)
+    assert "--port was not applied" in capsys.readouterr().err
 
 
 def test_options_that_existing_data_cannot_follow_are_named(capsys: Capture) -> None:
     Host().init("--modules 5 --port 443")
-    assert re.findall("not applied.*: (.*)", capsys.readouterr().err) == ["--modules"]
+    assert re.findall(r"(\S+) was not applied", capsys.readouterr().err) == ["--modules"]
 
 
 def test_a_trial_keeps_its_events_and_roles(capsys: Capture) -> None:
