@@ -185,6 +185,17 @@ def test_a_granted_profile_arrives_and_works(
     assert "run: keystead --namespace kms access issue app" in again.stderr
 
 
+def test_a_grant_whose_profile_was_lost_is_finished_by_repeating_it(namespace: Namespace, tmp_path: Path) -> None:
+    grant = ("access", "grant", "lost", "--job", "view", "--output", "lost.profile")
+    (tmp_path / "lost.profile.ca.pem").mkdir()  # so that saving fails after the pod has created the access key
+    assert namespace.run(*grant, cwd=tmp_path).returncode != 0
+    (tmp_path / "lost.profile.ca.pem").rmdir()
+    assert namespace.run(*grant, cwd=tmp_path).returncode == 0
+    (saved,) = json.loads(namespace.run("principal", "show", "lost", "--json", cwd=tmp_path).stdout)["access_keys"]
+    assert saved in (tmp_path / "lost.profile").read_text()
+    assert (tmp_path / "lost.profile.ca.pem").is_file()
+
+
 def test_a_taken_file_name_creates_no_user(namespace: Namespace, tmp_path: Path) -> None:
     (tmp_path / "other.profile").write_text("mine")
     assert namespace.run("access", "grant", "other", "--job", "view", cwd=tmp_path).returncode == ExitStatus.REFUSED
