@@ -1,11 +1,11 @@
-"""Prints credentials as shell ``export`` lines, or as JSON for the ``credential_process`` setting of AWS clients."""
+"""Formats credentials as shell ``export`` lines, or as JSON for the ``credential_process`` setting of AWS clients."""
 
 from typing import Final
 
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from keystead.host.terminal import ExitStatus, format_export_commands, print_json, print_lines
+from keystead.host.terminal import format_export_commands
 
 _ENVIRONMENT_VARIABLES: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
 
@@ -21,15 +21,6 @@ class ProcessCredentials(msgspec.Struct, frozen=True, rename="pascal"):
 
     def __repr__(self) -> str:
         return f"ProcessCredentials({self.access_key_id})"
-
-
-def print_credentials(credentials: ProcessCredentials, *, as_json: bool) -> int:
-    """Print credentials as JSON, or as lines for a shell to evaluate."""
-    if as_json:
-        print_json(credentials)
-    else:
-        print_lines(*format_credentials(credentials))
-    return ExitStatus.DONE
 
 
 def format_credentials(credentials: ProcessCredentials) -> list[str]:

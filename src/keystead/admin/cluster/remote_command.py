@@ -154,7 +154,8 @@ def _read_public_file(path: Path) -> bytes:
 
 def save_files(files: Mapping[str, bytes], output: Path | None) -> None:
     """Write the files of a command; raises OperatorError."""
-    for name, content in files.items():
+    # A profile is last, so that it is never there without its certificates.
+    for name, content in sorted(files.items(), key=lambda item: _make_absolute(item[0]) == output):
         path = _make_absolute(name)
         _require_expected_file(path, output)
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
