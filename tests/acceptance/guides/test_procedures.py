@@ -42,9 +42,7 @@ class Operator:
                 start = self._run_last_release if self._old_program.exists() else running_keystead
                 self._running.enter_context(start(self.folder / command.removeprefix("keystead up --data ")))
             else:
-                agreed = re.sub(
-                    "confirm-clock|accept-loss|backup setup(?= --to backups .*restored)", r"\g<0> --yes", command
-                )
+                agreed = re.sub("confirm-clock|accept-loss", r"\g<0> --yes", command)
                 agreed = agreed.replace("restore --finish", "restore --finish --take-over")
                 lines += run_in_one_shell([agreed], self.folder)[0]
         return "\n".join(lines)

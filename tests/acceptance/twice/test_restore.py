@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from keystead.backup.state.continuous_files import read_policy
+from keystead.host.config.applied import read_applied_settings
 from keystead.host.exit_status import ExitStatus
 from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.twice import run_twice
@@ -20,18 +21,20 @@ def run_in(data: Path):
     return lambda *words: run_keystead_command(*words, "--data", str(data))
 
 
-def list_files(target: Path) -> list[Path]:
-    return sorted(target.rglob("*"))
+def list_files(*directories: Path) -> list[Path]:
+    return sorted(path for directory in directories for path in directory.rglob("*"))
 
 
 def test_a_rehearsal_becomes_the_original_and_passes_the_check(tmp_path, other_disk, key_option):
     original, restored = tmp_path / "original", tmp_path / "restored"
     run, source = run_in(restored), ("--from", str(other_disk), *key_option)
-    with running_keystead(original) as service:
+    archive = tmp_path / "archive"
+    archive.mkdir()
+    with running_keystead(original, "--audit-archive", str(archive)) as service:
         key = service.create_client().create_key()["KeyMetadata"]["KeyId"]
         blob = service.create_client().encrypt(KeyId=key, Plaintext=b"kept")["CiphertextBlob"]
         run_in(original)("backup", "setup", "--to", str(other_disk), *key_option, "--keep", "3").check_returncode()
-    before = list_files(other_disk)
+    before = list_files(other_disk, archive)
 
     run_twice(run, "restore", *source)
     assert run("restore", "--finish", *key_option, "--take-over").returncode == ExitStatus.UNREACHABLE
@@ -39,13 +42,16 @@ def test_a_rehearsal_becomes_the_original_and_passes_the_check(tmp_path, other_d
         assert run("restore", "--finish", *key_option, "--yes").returncode == ExitStatus.USAGE
         rehearsal = run("restore", "--finish", *key_option, "--json")
         assert (rehearsal.returncode, json.loads(rehearsal.stdout)["is_rehearsal"]) == (0, True), rehearsal.stderr
-        assert list_files(other_disk) == before
+        assert f"the audit archive {archive}" in rehearsal.stderr
+        assert not read_applied_settings(restored).audit_archives
+        assert list_files(other_disk, archive) == before
 
         run_twice(run, "restore", "--finish", *key_option, "--take-over")
         check = run("status", "--check", "--json")
         failed = json.loads(check.stdout)["failed_checks"]
         assert not failed, failed
         assert read_policy(restored).keep == 3
+        assert read_applied_settings(restored).audit_archives == (str(archive),)
         assert service.create_client().decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"
         run_twice(run, "backup drill", *key_option)
     repeated = run("restore", *source)

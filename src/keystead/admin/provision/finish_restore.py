@@ -5,7 +5,6 @@ looks whether it is done already, so a repetition goes on where the last run sto
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import chdir
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -13,21 +12,24 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from keystead.admin.backup.common.result_builder import ResultBuilder
+from keystead.admin.backup.common.result_builder import ResultBuilder, report_remarks
 from keystead.admin.backup.pods import drill as pod_drill
 from keystead.admin.backup.restore import drill, record
 from keystead.admin.backup.restore.report import RestoreReport, describe_revocations
-from keystead.admin.backup.settings import inheritance
+from keystead.admin.backup.settings import inheritance, setup
+from keystead.admin.backup.settings.applied import back_up_settings
 from keystead.admin.cluster.pod_directory import Directory, call_at
+from keystead.admin.provision import up_settings
+from keystead.admin.provision.up_options import read_file
 from keystead.admin.repository.restored_clock import confirm_if_harmless
 from keystead.backup.full.create import require_installation
 from keystead.backup.full.recovery_keys import compute_fingerprint, read_recovery_key
+from keystead.backup.settings import supervised
 from keystead.backup.settings.value import read_settings_file
 from keystead.backup.state import continuous_files, copy_mark
 from keystead.backup.state.plan import BackupPlan
 from keystead.core.backup.catalog import Proof
 from keystead.errors import UnreachableError, UsageError
-from keystead.host import service_names
 from keystead.host.advice import format_command, get_layout, is_cluster_selected
 from keystead.host.config import production
 from keystead.host.data_directory import RUN_DIRECTORY, read_region_installations
@@ -37,7 +39,6 @@ from keystead.output.formatting import format_time
 from keystead.output.printing import TerminalDialog
 from keystead.output.result import Dialog, Remark, Result
 from keystead.primitives import age
-from keystead.transport.unix import is_listening
 
 _QUESTION: Final = "Is the original permanently gone, so that this host takes its place?"
 
@@ -89,18 +90,25 @@ def finish_restore(data: Directory, recovery_key: Path, dialog: Dialog, *, takes
     if progress.is_copy and not ask(progress.places, dialog, is_agreed=takes_over):
         command = format_command("restore", "--finish", "--recovery-key", recovery_key, "--take-over")
         return describe_rehearsal(progress.lost_revocations, command)
-    # The backups come first, because they notice an original that still runs.
-    problems = _resume_backups(data, keys, dialog) if isinstance(data, Path) else []
-    if progress.is_copy:
-        call_at(data, _take_over)
-    if problems:
-        headline = Remark("this host has taken over, but its backups are off", problems)
+    if problems := _replace_original(data, keys, dialog, is_copy=progress.is_copy):
+        headline = Remark("this host has taken over, but the restore is not finished", problems)
         remarks = [Remark(f"next: {format_command('restore', '--finish', '--recovery-key', recovery_key)}")]
         headlines = [headline, *describe_revocations(progress.lost_revocations, ())]
         report = FinishReport(lost_revocations=progress.lost_revocations)
         return Result(report=report, changed=True, headlines=headlines, remarks=remarks, status=ExitStatus.WAITING)
     result = verify_and_confirm(data, keys, dialog)
     return replace(result, changed=result.changed or progress.is_copy)
+
+
+def _replace_original(data: Directory, keys: Sequence[GivenKey], dialog: Dialog, *, is_copy: bool) -> list[str]:
+    """Take the original's place everywhere, and return what does not work yet."""
+    # The backups come first, because they notice an original that still runs.
+    problems = _resume_backups(data, keys, dialog) if isinstance(data, Path) else []
+    if is_copy:
+        call_at(data, _take_over)
+    if isinstance(data, Path) and _is_under_up(data):
+        problems += _use_audit_archives(data, dialog)
+    return problems
 
 
 def ask(places: Sequence[str], dialog: Dialog, *, is_agreed: bool) -> bool:
@@ -133,6 +141,7 @@ def verify_and_confirm(data: Directory, keys: Sequence[GivenKey], dialog: Dialog
         builder.add(Result(report=report, headlines=describe_revocations(progress.lost_revocations, ())))
         if progress.has_backups:
             call_at(data, _wait_for_backups)
+            builder.add(back_up_settings(data, dialog) if isinstance(data, Path) else Result())
             for key in untested:
                 builder.add(_run_drill(data, key, dialog))
         else:
@@ -182,6 +191,8 @@ def _read_progress(data: Path) -> _Progress:
     found, regions = record.read_record(data), read_region_installations(data)
     is_copy = any(map(copy_mark.is_known_copy, regions))
     places = [f"the backup target {plan.target}" for plan in _list_waiting_backups(data).values()][:1]
+    if found is not None and _is_under_up(data):
+        places += supervised.list_held_places(data)
     if any(any(copy_mark.list_waiting_work(region)) for region in regions):
         places.append("the same HSMs or key stores")
     return _Progress(
@@ -198,10 +209,14 @@ def _read_progress(data: Path) -> _Progress:
 def _list_waiting_backups(data: Path) -> Mapping[Path, BackupPlan]:
     """Return the regions of ``keystead up`` whose backups have not been resumed, or set up by the operator."""
     found = record.read_record(data)
-    if found is None or production.find_configuration_directory(data) is not None:
+    if found is None or not _is_under_up(data):
         return {}
     plans = {path: found.backups.get(one.region) for path, one in read_region_installations(data).items()}
     return {path: plan for path, plan in plans.items() if plan is not None and not _has_stored_backup(path)}
+
+
+def _is_under_up(data: Path) -> bool:
+    return production.find_configuration_directory(data) is None
 
 
 def _has_stored_backup(data: Path) -> bool:
@@ -210,9 +225,8 @@ def _has_stored_backup(data: Path) -> bool:
 
 
 def _require_running(data: Path) -> None:
-    with chdir(data):  # the absolute path may be too long for a socket
-        if is_listening(service_names.format_socket_address(service_names.COORDINATOR_SERVICE)):
-            return
+    if setup.is_coordinator_running(data):
+        return
     raise UnreachableError(
         "a restore is finished on a running host, and this one does not respond",
         f"start it, and repeat this command: {get_layout().advise_start()}",
@@ -223,10 +237,21 @@ def _resume_backups(data: Path, keys: Sequence[GivenKey], dialog: Dialog) -> lis
     """Return the targets that cannot be used; raises ForbiddenError if the original has written to one since."""
     identities = [key.identity for key in keys]
     return [
-        f"cannot use {plan.target}"
+        f"its backups to {plan.target} do not work yet"
         for region, plan in _list_waiting_backups(data).items()
         if not inheritance.enable_restored_backups(region, plan, identities, dialog)
     ]
+
+
+def _use_audit_archives(data: Path, dialog: Dialog) -> list[str]:
+    """Put the original's archives into the settings, and return what keeps them from taking effect."""
+    supervised.release_held_settings(data)
+    archives = read_file(data.resolve()).audit_archives
+    if archives == up_settings.require_applied_settings(data).audit_archives:
+        return []
+    result = up_settings.apply_settings(data, dialog)
+    report_remarks(dialog, result.remarks)
+    return [] if result.status is ExitStatus.DONE else [f"it does not use the audit archive {', '.join(archives)} yet"]
 
 
 def _take_over(data: Path) -> None:
