@@ -7,6 +7,7 @@ import shutil
 import sys
 from contextlib import chdir, contextmanager, redirect_stderr, redirect_stdout
 from functools import partial
+from subprocess import CompletedProcess
 from unittest.mock import Mock
 
 import botocore.auth
@@ -32,6 +33,7 @@ from tests.acceptance.service import modify_repository, run_keystead_command, ru
 from tests.acceptance.shifted_clock import shift_clock
 from tests.acceptance.unbounded_domains import create_unbounded_installation
 from tests.postgresql import running_server
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180), pytest.mark.xdist_group("erasure")]
 
@@ -462,7 +464,7 @@ def test_a_key_that_can_be_undeleted_keeps_its_domain_key_until_it_is_shredded(t
         assert host.operator.state.retired_key_ids == {needed}
         monkeypatch.setitem(botocore.auth.AUTH_TYPE_MAPS, "v4", botocore.auth.SigV4Auth)  # uses the shifted clock
         host.wait_for_sessions()
-        host.run(f"key shred {arn} --yes")
+        run_twice(lambda *words: CompletedProcess(words, 0, host.run(shlex.join(words))), "key shred", arn, "--yes")
         host.run("shred finish", ExitStatus.REFUSED)
         assert "did not confirm" in host.messages
         assert "can be undeleted" not in host.messages
