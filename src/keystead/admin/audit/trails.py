@@ -676,8 +676,8 @@ def _build_result(
     ]
     return Result(
         report=[_build_report(trail, list(absent), conclusion) for trail in trails],
-        lines=[*conclusion.format_lines(), *chain.from_iterable(map(_format_summary, trails)), *warnings],
-        remarks=remarks,
+        lines=[*conclusion.format_lines(), *chain.from_iterable(map(_format_summary, trails))],
+        remarks=[*map(Remark, warnings), *remarks],
     )
 
 
