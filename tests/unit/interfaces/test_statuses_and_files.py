@@ -20,7 +20,6 @@ from tests.unit.interfaces.failures import FAILURES, MISSING_DATA_OPTIONS
 SOURCE = Path(keystead.__file__).parent
 COMMAND_PACKAGES = ("admin", "cli", "client", "output")
 STATUS_TYPES = (int, ExitStatus, Result)
-DROPPED_COVERAGE = {"admin/repository/lost_changes.py": "it comes before the question whether to accept that loss"}
 OWN_WRITERS = {
     "admin/backup/common/replay_options.py": "a temporary file",
     "admin/backup/common/writer.py": "the scratch directory",
@@ -106,7 +105,7 @@ def test_whoever_says_that_a_result_is_incomplete_passes_its_status_on():
         for call in list_statement_calls(tree)
         if get_name(call) == "report_unfinished" or (get_name(call) == "report" and not call.args)
     }
-    assert dropping == set(DROPPED_COVERAGE)
+    assert not dropping
 
 
 def test_no_command_has_its_own_writer_of_output_files():

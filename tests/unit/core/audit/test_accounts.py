@@ -121,7 +121,9 @@ def test_long_audit_records_are_split() -> None:
 def test_a_trail_of_one_file_in_format_1_goes_on_in_format_2() -> None:
     """The chains cover its first records too, and no later writer returns to format 1."""
     log = MemoryLog()
-    resume_trail(log, SIGNING_KEY).record(make_audit_block(1))
+    trail = resume_trail(log, SIGNING_KEY)
+    trail.record(make_audit_block(1))
+    trail.sign()
     assert read(log)[0].version == 1
     start_audit_trail(log).record(make_audit_block(2))
     resume_trail(log, SIGNING_KEY).record(make_audit_block(3))
