@@ -78,6 +78,14 @@ class Host:
             self.operator.send_command(RotationAction.BEGIN)
             self.operator.wait_for_stage("retired")
 
+    def advance_to_question(self):
+        """With ``--no-wait``, the command asks only when it can drop."""
+        self.require_no_drop("--no-wait", ExitStatus.WAITING, "began a domain key rotation")
+        self.operator.wait_for_stage("retired")
+        self.run("backup now")
+        wait_until(lambda: not self.operator.read_rotation_status().obstacles)
+        self.require_no_drop("--no-wait", ExitStatus.REFUSED, "did not confirm")
+
     def require_no_drop(self, options, status, reason):
         self.run(f"shred finish {options}", status)
         assert reason in self.messages
@@ -112,7 +120,7 @@ def ready(tmp_path_factory):
     """Yield a host on which only the confirmation is missing. Each test undoes its changes."""
     with running_host(tmp_path_factory.mktemp("ready")) as host:
         host.set_up_backups()
-        host.require_no_drop("", ExitStatus.REFUSED, "did not confirm")
+        host.advance_to_question()
         yield host
 
 
@@ -123,7 +131,7 @@ def test_an_inactive_slot_blocks_the_drop_with_its_cure_but_a_wal_archiver_does_
         running_host(tmp_path, "--database", server.format_url(server.create_database())) as host,
     ):
         host.set_up_backups()
-        host.require_no_drop("", ExitStatus.REFUSED, "did not confirm")
+        host.advance_to_question()
         host.wait_for_sessions()
         server.query("SELECT pg_create_physical_replication_slot('forgotten')")
         host.require_no_drop("--yes --no-wait", ExitStatus.WAITING, "forgotten is a replication slot")
