@@ -262,7 +262,7 @@ def test_a_member_without_a_trail_is_listed_and_is_no_failure_once_it_is_accepte
     assert site.run("verify", "--archive", site.archive, *site.documents) == 6
     assert f"add --accept-break {PEER}:all" in site.errors
     assert site.verify() == 0
-    assert "module-2: no trail" in site.output
+    assert "module-2: no trail" in site.errors
     assert "module-1: no trail" not in site.output
     assert site.verify("--json") == 0
     (report,) = json.loads(site.output)
