@@ -150,11 +150,9 @@ An operation that involves two regions counts toward the quotas of both. In the 
 counts as one UpdatePrimaryRegion request, and ReplicateKey counts as one CreateKey request. AWS counts ReplicateKey as
 two CreateKey requests in the replica's region. A ReKey or ReKeyBatch that creates a key also counts as one CreateKey.
 
-To change quotas, use `keystead up --request-quota CreateKey=20`, once for each quota, or
-`request_quotas = { CreateKey = 20.0, all = inf }` in the [configuration](configuration.md) of a front end. `all` sets
-every quota that is not named, and `inf` means no limit. The key store service enforces `CustomKeyStore` per key store,
-and reads that quota from its own configuration. Services read their quotas when they start.
-A restart of `keystead up` keeps each rate that it does not name, until you add `--no-request-quota`.
+To change quotas, put `request_quotas = ["CreateKey=20", "all=inf"]` into `keystead.toml`, and
+[apply](../how-to/systemd.md#change-a-setting) it. `all` sets every quota that is not named, and `inf` means no limit.
+The key store service enforces `CustomKeyStore` per key store.
 
 In the Helm chart, use `--set cryptography.config.request_quotas.CreateKey=20`. The other quotas keep their rates. The
 quotas of AWS STS and AWS IAM belong under `authentication.config`, and those of KMIP under `kmip.config`.

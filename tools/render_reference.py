@@ -21,6 +21,8 @@ from keystead.core.protocols.aws_json.rendering import COMMON_ERROR_STATUSES
 from keystead.core.protocols.aws_json.shapes import ERRORS
 from keystead.errors import REFUSAL_CLASSES_BY_WIRE_CODE, Refusal
 from keystead.host.config import common_schema, module_schema, schema
+from keystead.host.config.host_settings import HostSettings
+from keystead.host.config.settings_file import edit_text
 from keystead.transport.http.parsing import REJECTION_RESPONSES as HTTP_REFUSALS
 from tools import render_findings
 from tools.markdown import GENERATED_NOTICE, render_table
@@ -29,13 +31,18 @@ from tools.render_command_line import render_page as render_command_line_page
 from tools.render_life_cycles import render_page as life_cycles_page
 
 REFERENCE: Final = Path(__file__).resolve().parents[1] / "docs" / "reference"
-_CONFIGURATION: Final = """\
+_CONFIGURATION: Final = f"""\
 # Configuration
 
-Each service reads one TOML file, given by `keystead serve SERVICE --config FILE`. Unknown fields and wrong types are
-rejected. Paths are relative to the working directory of the process. `keystead up` writes these files itself, into
-`run/` in its data directory. To run the services without `keystead up`, see the [systemd
-units](../../deploy/systemd/README.md).
+A host has its settings in `keystead.toml`. To [change one](../how-to/systemd.md#change-a-setting), edit it and
+run `keystead host apply`.
+
+```toml
+{edit_text(None, HostSettings())}```
+
+Keystead generates one file for each service from it, with the fields below. You can also write such a file yourself,
+for `keystead serve SERVICE --config FILE`. Unknown fields and wrong types are rejected. Paths are relative to the
+working directory of the process.
 """
 _OBJECT_STORAGE: Final = """\
 # Object storage

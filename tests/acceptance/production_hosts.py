@@ -15,12 +15,19 @@ from typing import Any
 import boto3
 from botocore.config import Config
 
+from keystead.admin.provision.changes.apply import record_values
+from keystead.admin.provision.existing_host import read_settings
+from keystead.host.config.applied import has_record, list_edited_files
 from keystead.host.config.production import (
     ARCHIVER_SOCKET_DIRECTORY,
     CONTAINER_USER_AND_GROUP_IDS,
     HOSTS_FILE,
     SOCKET_DIRECTORY_FOR_IAM_AUDIT,
+    locate_configuration,
 )
+from keystead.host.config.service_table import SERVICES
+from keystead.host.config.settings_file import SETTINGS_FILE
+from keystead.host.config.toml_io import load, read_fields
 from keystead.host.service_names import (
     AUDIT_ARCHIVER_SERVICE,
     HOST_LINK_SERVICE,
@@ -81,7 +88,7 @@ class ProductionHost:
         """Start the services that are not running, with their clocks ``days`` ahead."""
         if not self.processes:
             self._configure()
-        for path in sorted(self.configuration.glob("*.toml")):
+        for path in self._list_files():
             if path.stem in {HOSTS_FILE.stem, METRICS_SERVICE}:  # metrics have the same port on every host
                 continue
             running = self.processes.get(path.stem)
@@ -101,19 +108,35 @@ class ProductionHost:
                 target = run / link.readlink().relative_to("/run/keystead")
                 link.unlink()
                 link.symlink_to(target)
-        for path in sorted(self.configuration.glob("*.toml")):
+        for path in self._list_files():
             text = path.read_text()
             for folder in ("/var/lib/keystead", "/etc/keystead"):
                 text = text.replace(f'"{folder}', f'"{self.root}{folder}').replace(
                     f"={folder}", f"={self.root}{folder}"
                 )
             text = text.replace("/run/keystead", str(run))
-            if path.stem in self._further_ports:
+            if path.stem in self._further_ports and "\nport = " not in text:
                 text = f"port = {self._further_ports[path.stem]}\n{text}"
             if path.stem == HOST_LINK_SERVICE:
                 text = text.replace('"0.0.0.0"', f'"{self._reached_at}"\nport = {self.link_port}')
             path.write_text(text)
             (run / path.stem).mkdir(exist_ok=True)
+        self._turn_edits_into_overrides()
+
+    def _list_files(self) -> list[Path]:
+        return [path for path in sorted(self.configuration.glob("*.toml")) if path.name != SETTINGS_FILE]
+
+    def _turn_edits_into_overrides(self) -> None:
+        if not self.configuration.is_relative_to(self.root / "etc") or not has_record(self.configuration):
+            return
+        overrides = dict(read_settings(self.root).overrides)
+        for file in list_edited_files(self.configuration):
+            copy, schema = locate_configuration(file.parent, file.stem), SERVICES[file.stem.partition("-")[0]].schema
+            generated, edited = (read_fields(load(path, schema)) for path in (copy, file))
+            changed = {field: value for field, value in edited.items() if value != generated[field]}
+            overrides[file.stem] = overrides.get(file.stem, {}) | changed
+            file.write_bytes(copy.read_bytes())
+        record_values(self.root, overrides=overrides)
 
     def wait_for_authentication_service(self) -> None:
         """Wait until the service listens. Before that, a new host lacks the users, and serves through other hosts.

@@ -327,9 +327,14 @@ class Machine:
         """Replace strings in a file, which must contain them."""
         self.run(f"cat > {shlex.quote(path)}", substitute(self.read(path).decode(), changes).encode())
 
-    def prepend(self, path: str, lines: str) -> None:
-        """Add lines to the top of a file, where settings belong to no table."""
-        self.run(f"cat > {shlex.quote(path)}", f"{lines}\n".encode() + self.read(path))
+    def apply(self, settings: str) -> None:
+        """Apply further lines of ``keystead.toml``. Tables go to its end, and other settings to its top."""
+        path = "/etc/keystead/keystead.toml"
+        text = self.read(path).decode()
+        self.run(
+            f"cat > {path}", (f"{text}{settings}\n" if settings.startswith("[") else f"{settings}\n{text}").encode()
+        )
+        self.run("keystead host apply --yes || [ $? = 6 ]")
 
     def copy(self, path: str, to: Machine) -> None:
         """Copy a file into ``/root`` of another machine."""

@@ -8,6 +8,7 @@ from tests.hosts import own_database, pages
 from tests.hosts.machines import Machine
 from tests.hosts.site import Site
 from tests.life.everyday_jobs import PLAINTEXT, Operator, run_everyday_jobs, shorten_retirement
+from tests.life.story import retry_slowly
 from tests.programs import require_program, require_root
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_800)]
@@ -46,13 +47,28 @@ def log_in(host: Machine) -> Operator:
     )
 
 
+def survive_bad_edits(host: Machine) -> None:
+    """Neither a setting with which a service cannot start nor an edit of a generated file takes the host down."""
+    host.run("cp /etc/keystead/keystead.toml good.toml")
+    host.run("""printf '[overrides.cryptography]\\noperator_key = "/missing"\\n' >> /etc/keystead/keystead.toml""")
+    assert "former settings again" in host.try_run("keystead host apply 2>&1").stdout
+    host.run("keystead health --config /etc/keystead/cryptography.toml")
+
+    host.run("echo 'most_keys = 200000' >> /etc/keystead/cryptography.toml && systemctl restart keystead.target")
+    retry_slowly(lambda: host.run("keystead status"))
+    check = host.try_run("keystead status --check").stdout
+    assert "is not applied: overrides.cryptography.operator_key" in check
+    assert "most_keys = 200000" in check
+    host.run("cp good.toml /etc/keystead/keystead.toml && rm /etc/keystead/cryptography.toml.edited-1")
+
+
 def test_the_everyday_jobs_work_through_sudo_before_and_after_the_host_grows(site: Site) -> None:
     site.share_directories("/mnt/backup", "/mnt/archive")
     host = own_database.create_machine(site, "keys")
     site.type_section(host, "production.md", "3. Set up the host")
     site.search_for_secrets(host, "operator_key", "recovery.key", "credentials")
-    host.prepend("/etc/keystead/coordinator.toml", "rotation_settle = 1")
-    host.run("systemctl restart keystead-coordinator")
+    host.apply("[overrides.coordinator]\nrotation_settle = 1")
+    survive_bad_edits(host)
     operator = log_in(host)
     operator.wait_for("sudo keystead domain status")
     operator.run("host declare-encryption 'by the provider'")

@@ -193,13 +193,12 @@ def test_the_key_store_service_of_another_host_takes_over(site: Site) -> None:
         add_key_store_service(site, host)
     for host, other in (hosts, hosts[::-1]):
         host.write("/etc/keystead/other.pub", other.read("/etc/keystead/keystores.pub"))
-        host.run("""sed -i '/^key_stores = /s|]|, "/etc/keystead/other.pub"]|' /etc/keystead/module-*.toml""")
         passwords = "/var/lib/keystead/keystores/pgpass"
         host.write(passwords, "*:*:*:keystead_key_stores:of key stores\n", 0o600, "keystead-keystores")
-        host.run("sed -i '/^register = /d' /etc/keystead/keystores.toml")
-        host.prepend(
-            "/etc/keystead/keystores.toml",
-            f'register = "{site.format_database_url("keystead_key_stores")}&passfile={passwords}"',
+        url = site.format_database_url("keystead_key_stores")
+        host.apply(
+            '[overrides.module]\nkey_stores = ["/etc/keystead/keystores.pub", "/etc/keystead/other.pub"]\n'
+            f'[overrides.keystores]\nregister = "{url}&passfile={passwords}"'
         )
         host.run("systemctl restart keystead.target")
     old = make_hsm_ciphertext(site)
@@ -245,8 +244,7 @@ def test_a_host_gets_a_fetcher_later(site: Site, tmp_path: Path) -> None:
         _, setting_up = pages.read_blocks("web-identity.md", "Fetch a provider's keys automatically")
         site.type_command(host, substitute(setting_up, {"token.actions.githubusercontent.com": name}))
         host.write("/etc/keystead/authorities.pem", certificate[0].read_bytes())
-        host.prepend("/etc/keystead/fetcher.toml", 'authorities = "/etc/keystead/authorities.pem"')
-        host.run("systemctl restart keystead-fetcher")
+        host.apply('[overrides.fetcher]\nauthorities = "/etc/keystead/authorities.pem"')
         principal = "runuser -u keystead-authentication -- keystead principal"
         site.type_command(host, f"{principal} issuer put {name} --audience {AUDIENCE}")
         wait_until(lambda: json.loads(host.run(f"{principal} issuer list --json"))[0]["keys"])
@@ -257,9 +255,9 @@ def test_a_webhook_is_notified_of_a_pending_change(site: Site) -> None:
     with host.network.enter():
         receiver = socket.create_server(("127.0.0.1", 0))
     with receiver:
-        (line,) = pages.read_commands("health-and-metrics.md", "Webhooks")
+        line = pages.read_commands("health-and-metrics.md", "Webhooks")[-1]
         line = substitute(line, {"https://hooks.example": f"http://127.0.0.1:{receiver.getsockname()[1]}"})
-        host.prepend("/etc/keystead/coordinator.toml", f"{line}\nnotify_after = 1")
+        host.apply(f"[overrides.coordinator]\n{line}\nnotify_after = 1")
         _, drop_in = pages.read_blocks("health-and-metrics.md", "Under systemd")
         host.write("/etc/systemd/system/keystead-coordinator.service.d/override.conf", drop_in)
         host.run("systemctl daemon-reload && systemctl restart keystead-coordinator")

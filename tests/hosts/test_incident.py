@@ -146,8 +146,7 @@ def create_site(stack: ExitStack, image: Disk) -> Site:
 def set_up_first_host(site: Site, host: Machine, options: str = "") -> None:
     init, setup = pages.read_commands("production.md", "3. Set up the host")
     site.type_command(host, f"{init} {options}\n{setup}")
-    host.prepend("/etc/keystead/coordinator.toml", "rotation_settle = 5")
-    host.run("systemctl restart keystead-coordinator")
+    host.apply("[overrides.coordinator]\nrotation_settle = 5")
     site.add_serving_host(host)
     retry_slowly(lambda: host.run("keystead domain status"))
 
@@ -173,7 +172,7 @@ def test_one_host_replaces_its_modules_and_keys_in_place(image: Disk, tmp_path: 
         (replace_keys,) = (command.replace("TIME", time) for command in read_step("On one host"))
         assert advised.replace("OPERATOR_KEY", "operator_key") == replace_keys
         host.run(f"{replace_keys} --yes")
-        configurations = host.run("cat /etc/keystead/*.toml /var/lib/keystead/modules.toml")
+        configurations = host.run("grep -hv '^#' /etc/keystead/*.toml /var/lib/keystead/modules.toml")
         assert set(re.findall(r"module-(\d+)", configurations)) == {"4", "5"}
         assert "module-2/audit/1.log" in host.run("tar --list --file *-audit-trails.tar")
         host.run("systemctl restart keystead.target")

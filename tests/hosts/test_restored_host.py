@@ -45,7 +45,7 @@ def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site
     old = Ciphertext(site)
     second = add_host(site, first, "host-b")
     assert "differ" not in first.try_run("keystead status").stdout
-    second.run("sed -i '1i most_keys = 77' /etc/keystead/cryptography.toml && keystead backup now")
+    second.apply("most_keys = 77")
     assert "most_keys in cryptography.toml" in first.try_run("keystead status --check").stdout
     trusted = first.read("/etc/keystead/trust.pem")
     (stream,) = set(first.run("ls /mnt/backup").split()) - {first_stream}

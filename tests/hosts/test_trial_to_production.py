@@ -43,7 +43,7 @@ def test_a_trial_replaces_the_keys_of_a_host_only_on_purpose(site: Site) -> None
     host.run("systemctl stop trial")
     trial_domain = host.run("cat keystead-data/module-1/pin")
     site.type_command(host, "keystead init --operator-key first_key")
-    host.run("sed -i '1i misspelled = true' /etc/keystead/module-*.toml")
+    host.apply('[overrides.module]\ndirectory = "/misspelled"')
     assert "misspelled" in host.try_run("keystead init --operator-key first_key --start").stdout
     assert "this is a production host" in host.try_run("keystead status").stdout
     first_domain = read_domain_id(host)

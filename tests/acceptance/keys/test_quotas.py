@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_client_is_throttled_at_the_configured_rate(tmp_path: Path) -> None:
-    """Other quotas are not affected, and the advised option raises the quota."""
+    """Other quotas are not affected, and the advised setting raises the quota."""
     with running_keystead(tmp_path / "data", "--request-quota", "CreateKey=0.001") as service:
         client = service.create_client(retries={"total_max_attempts": 1})
         key = client.create_key()["KeyMetadata"]["KeyId"]
@@ -24,8 +24,10 @@ def test_a_client_is_throttled_at_the_configured_rate(tmp_path: Path) -> None:
         assert client.describe_key(KeyId=key)["KeyMetadata"]["KeyId"] == key
     message = refused.value.response["Error"]["Message"]
     assert "The request quota CreateKey allows 0.001 per second" in message
-    (advice,) = re.findall(r"--request-quota \w+=RATE", message)
-    with running_keystead(tmp_path / "data", *advice.replace("RATE", "100").split()) as service:
+    (advice,) = re.findall(r'add "(\w+=RATE)" to request_quotas', message)
+    file = tmp_path / "data/keystead.toml"
+    file.write_text(file.read_text().replace("CreateKey=0.001", advice.replace("RATE", "100")))
+    with running_keystead(tmp_path / "data") as service:
         client = service.create_client(retries={"total_max_attempts": 1})
         for _ in range(20):
             client.create_key()

@@ -1,11 +1,10 @@
 """Finds the services of a host that are stopped, slow, or not monitored by the metrics exporter."""
 
 import socket
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final
 
-from keystead.admin.common import systemd_units
 from keystead.admin.common.finding import Finding, Severity
 from keystead.admin.common.monitoring import find_monitoring_address
 from keystead.admin.status import next_steps
@@ -13,9 +12,8 @@ from keystead.errors import OperatorError
 from keystead.host import service_names
 from keystead.host.advice import get_layout
 from keystead.host.config import production
-from keystead.host.config.schema import MetricsConfiguration
 from keystead.host.config.service_table import SERVICES
-from keystead.host.config.toml_io import load, read_monitoring_address
+from keystead.host.config.toml_io import read_monitoring_address
 from keystead.host.layout import LayoutName
 from keystead.primitives import presence
 from keystead.transport.monitoring import read_reports_from_processes
@@ -45,7 +43,7 @@ async def check_configured_services(directory: Path) -> list[Finding]:
     """Return problems and warnings for each optional service that has a configuration file, and so should run."""
     addresses: dict[str, str] = {}
     problems: list[Finding] = []
-    for path in [directory / f"{service}.toml" for service in _OPTIONAL_SERVICES]:
+    for path in [production.locate_configuration(directory, service) for service in _OPTIONAL_SERVICES]:
         try:
             if presence.exists(path) and (address := read_monitoring_address(path)) is not None:
                 addresses[path.stem] = address
@@ -54,20 +52,7 @@ async def check_configured_services(directory: Path) -> list[Finding]:
     reports = await read_reports_from_processes(UnixNetwork(), addresses)
     slow = [service for service, report in reports.items() if report is None and is_listening(addresses[service])]
     problems += next_steps.find_systemd_service_problems(reports, slow)
-    return [*problems, *_find_unmonitored_services(directory, addresses)]
-
-
-def _find_unmonitored_services(directory: Path, addresses: dict[str, str]) -> Iterator[Finding]:
-    path = directory / f"{service_names.METRICS_SERVICE}.toml"
-    try:
-        watched = load(path, MetricsConfiguration).processes.values()
-    except OperatorError:  # the host has no exporter, or one that reports this error itself
-        return
-    for service, address in addresses.items():
-        if address not in watched and service != service_names.METRICS_SERVICE:
-            what = f"no alert tells when {systemd_units.format_unit_name(service)} fails"
-            step = f'add {service} = "{address}" to [processes] in {path}'
-            yield Finding("unit-not-monitored", Severity.NOTE, what, step)
+    return problems
 
 
 def is_keystead_running(host: str, port: int) -> bool:

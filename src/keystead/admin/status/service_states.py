@@ -80,7 +80,7 @@ def _should_run(service: str, record: RunRecord | None, oldest_start: float) -> 
 
 def _is_monitored_unit(service: str) -> bool:
     try:
-        address = read_monitoring_address(production.CONFIGURATION_DIRECTORY / f"{service}.toml")
+        address = read_monitoring_address(production.locate_configuration(production.CONFIGURATION_DIRECTORY, service))
     except OperatorError:  # as for a module without an HSM
         return False
     return address == find_monitoring_address(service)

@@ -9,6 +9,7 @@ from typing import Final
 from keystead.admin.common.finding import Finding, Severity
 from keystead.host.advice import format_command
 from keystead.host.config import production
+from keystead.host.config.settings_file import SETTINGS_FILE
 from keystead.host.service_names import FRONT_END_SERVICE, IDENTITY_SERVICE, KMIP_SERVICE, STORAGE_SERVICE
 from keystead.host.small_files import read_certificate_file, read_small_file
 from keystead.persistence.engines.postgresql_options import accepts_any_server
@@ -25,9 +26,10 @@ def find_weak_trust(configuration: Path) -> Iterator[Finding]:
         what = f"the key of {certificates} can sign for any name, so its thief can pose as any server to your clients"
         step = f"{renewing}, and follow docs/how-to/tls.md#replace-generated-certificates"
         yield Finding("production-certificate-authority", Severity.MISSING, what, step)
-    if files := ", ".join(list_files_with_unverified_database(configuration)):
+    if any(list_files_with_unverified_database(configuration)):
         what = "the database's server is not verified, so whoever intercepts the connection gets the login"
-        step = f"set sslmode=verify-full in {files}, and restart those services: see docs/how-to/postgresql.md"
+        applying = format_command("host", "apply", root=configuration.parents[1])
+        step = f"set sslmode=verify-full in {SETTINGS_FILE}, and run {applying}: see docs/how-to/postgresql.md"
         yield Finding("production-database-verification", Severity.MISSING, what, step)
 
 

@@ -20,8 +20,7 @@ from keystead.host.system import HostDisk
 SETTINGS_FILE: Final = "keystead.toml"
 """In the configuration directory of a production host, and in the data directory of ``keystead up``."""
 _TEMPLATE: Final = Path(__file__).with_name("settings_template.toml")
-_HIDDEN_VALUES: Final = frozenset({"notify"})
-"""The URL of a webhook often contains its password."""
+_URL_WITH_PASSWORD: Final = re.compile(r"://[^/@]*:[^/@]*@|[?&](ssl)?password=")
 
 
 class Change(NamedTuple):
@@ -85,7 +84,7 @@ def convert_settings(values: Mapping[str, Any]) -> HostSettings:
     _check_certificate("identity_", settings.identity_tls_cert, settings.identity_tls_key, ())
     if settings.kmip:
         _check_certificate("kmip.", settings.kmip.tls_cert, settings.kmip.tls_key, settings.kmip.tls_names)
-    if settings.database is not None and re.search(r"://[^/@]*:[^/@]*@|[?&](ssl)?password=", settings.database):
+    if settings.database is not None and _URL_WITH_PASSWORD.search(settings.database):
         raise UsageError("the URL in database has a password", "put it into a file, and name that in database_password")
     if not settings.host.strip():
         raise UsageError("host is empty", "give an address of this host, or 0.0.0.0 for all of them")
@@ -146,12 +145,17 @@ def format_value(path: tuple[str, ...], value: object) -> str:
         return "not set"
     if value == {}:
         return "on"
-    return "(hidden)" if path[-1] in _HIDDEN_VALUES else format_fields({"_": value}).removeprefix("_ = ").rstrip("\n")
+    return "(hidden)" if _may_be_secret(path, value) else format_fields({"_": value}).removeprefix("_ = ").rstrip("\n")
 
 
 def hide_secret(path: tuple[str, ...], value: object) -> object:
     """Return the value of a setting for JSON output, unless it may contain a password."""
-    return "(hidden)" if value and path[-1] in _HIDDEN_VALUES else value
+    return "(hidden)" if _may_be_secret(path, value) else value
+
+
+def _may_be_secret(path: tuple[str, ...], value: object) -> bool:
+    """The URL of a webhook often contains its password, in any place."""
+    return bool(value) and (path[-1] == "notify" or _URL_WITH_PASSWORD.search(str(value)) is not None)
 
 
 def edit_text(text: str | None, after: HostSettings) -> str:

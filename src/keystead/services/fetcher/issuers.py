@@ -73,7 +73,7 @@ class IssuerClient:
                 )
             if host not in self._hosts:
                 raise PeerUnavailable(
-                    f"the fetcher may not contact {host}: add it with --issuer-host, or to hosts in fetcher.toml"
+                    f"the fetcher may not contact {host}: add it with --issuer-host, or in keystead.toml"
                 )
             headers = {"Accept": media_types, "User-Agent": "keystead"}
             token_file = self._token_files.get(host)
@@ -90,7 +90,7 @@ class IssuerClient:
         except ssl.SSLCertVerificationError as error:
             raise PeerUnavailable(
                 f"the certificate of {url} is not trusted ({error.verify_message}): if it is from a private "
-                "certificate authority, set authorities in fetcher.toml"
+                "certificate authority, set authorities in [overrides.fetcher] of keystead.toml"
             ) from None
         except REQUEST_ERRORS as error:
             raise PeerUnavailable(f"{url} cannot be read{describe_proxy(url)}: {str(error) or 'timed out'}") from None
@@ -120,5 +120,5 @@ def _read_bearer_token(path: str) -> str:
 
 def _get_hint_for_status(status: int) -> str:
     if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-        return ": if it requires a token, check bearer_token_files in fetcher.toml"
+        return ": if it requires a token, check bearer_token_files in [overrides.fetcher] of keystead.toml"
     return ""

@@ -46,7 +46,7 @@ class ObjectLimit:
             raise ServiceError(
                 "LimitExceededException",
                 f"The client has reached its limit of {self._max_objects} objects, which includes those destroyed in "
-                "the last 30 days. An operator can raise max_objects_per_client in kmip.toml.",
+                "the last 30 days. An operator can raise max_objects_per_client in [overrides.kmip] of keystead.toml.",
             )
         usage.reserved += count
         try:

@@ -33,6 +33,7 @@ from keystead.admin.cluster.pod_facts import PodFacts
 from keystead.admin.common.clone_checks import build_machine_warning
 from keystead.admin.common.finding import Finding
 from keystead.admin.kmip import status as kmip_status
+from keystead.admin.provision.changes import settings_report
 from keystead.admin.provision.database import database_servers
 from keystead.admin.repository import lost_changes
 from keystead.admin.repository.clock import ClockReport
@@ -79,6 +80,8 @@ from keystead.core.synchronous_commits import ReplicationState
 from keystead.errors import OperatorError, RepositoryUnavailable
 from keystead.host import service_names
 from keystead.host.advice import Selection, format_command, get_layout, select_cluster, select_installation
+from keystead.host.config.applied import Edit, SettingsPlace
+from keystead.host.config.host_settings import HostSettings
 from keystead.host.data_directory import DataDirectory, MissingRegion
 from keystead.host.endpoint import SEPARATE_USERS_ISOLATION, Endpoint
 from keystead.host.layout import ComposeLayout, LayoutName, SystemdLayout
@@ -443,6 +446,17 @@ def skip_production_steps() -> Iterator[Finding]:
             yield from readiness.find_missing_items(DATA, endpoint, has_proved_backup=True)
 
 
+@occurs_in(UP, SYSTEMD, COMPOSE)
+def edit_settings() -> Iterator[Finding]:
+    edit = Edit(Path("cryptography.toml.edited-1"), ["[overrides.cryptography]", "most_keys = 200000"])
+    place = SettingsPlace(Path("keystead.toml"), Path())
+    with (
+        supply(settings_report.applied, locate_settings=place, read_applied_settings=HostSettings(), list_edits=[edit]),
+        supply(settings_report.settings_file, read_settings_file=HostSettings(port=443)),
+    ):
+        yield from settings_report.find_settings_problems(DATA)
+
+
 @occurs_in(COMPOSE)
 def keep_lax_modules() -> Iterator[Finding]:
     with (
@@ -455,7 +469,6 @@ def keep_lax_modules() -> Iterator[Finding]:
 @occurs_in(SYSTEMD)
 def break_units() -> Iterator[Finding]:
     Path("events.toml").write_text('monitoring = "unix:events.sock"')
-    Path("metrics.toml").write_text("port = 1\n[processes]")
     Path("fetcher.toml").write_text("no TOML")
     yield from asyncio.run(service_checks.check_configured_services(Path()))
     reports = {"audit": MonitoringReport("REASON", ()), "storage": None}

@@ -41,12 +41,10 @@ def configure(*roles: str) -> None:
 
 
 def test_manually_added_services_are_checked() -> None:
-    """Nothing but their own files names them, so the metrics exporter lacks them too."""
     configure("identity", "events", "storage", "cryptography")
-    Path("metrics.toml").write_text('port = 1\n[processes]\nstorage = "unix:storage.sock"\n')
     Path("fetcher.toml").write_text("no TOML")
     with listen_silently("storage.sock"), select_layout(SYSTEMD):
-        damaged, *problems, unmonitored, _ = asyncio.run(service_checks.check_configured_services(Path()))
+        damaged, *problems = asyncio.run(service_checks.check_configured_services(Path()))
     assert "fetcher.toml is not TOML" in damaged.what
     assert [problem.what for problem in problems] == [
         "keystead-events does not answer",
@@ -54,7 +52,6 @@ def test_manually_added_services_are_checked() -> None:
         "keystead-identity does not answer",
     ]
     assert "systemctl start keystead-events" in problems[0].next_step
-    assert 'add events = "unix:events.sock" to [processes]' in unmonitored.next_step
 
 
 @pytest.mark.parametrize("listening", ["cryptography.monitoring", "coordinator", "nothing"])

@@ -85,7 +85,7 @@ def find_key_store_problems(data: Path) -> Iterator[Finding]:
         return
     if authentication.register and not key_stores.register:
         what = "the list of custom key stores is not in the database, so continuous backups miss its changes"
-        step = f"set register in {file}; see docs/how-to/custom-key-stores.md"
+        step = "remove the override of register from keystead.toml; see docs/how-to/custom-key-stores.md"
         yield Finding("key-stores-not-backed-up", Severity.PROBLEM, what, step)
 
 

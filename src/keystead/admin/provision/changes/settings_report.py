@@ -93,16 +93,19 @@ def find_settings_problems(data: Path) -> Iterator[Finding]:
     """Yield what keeps a host from following its settings file, in any layout that has applied settings."""
     place, applying = applied.locate_settings(data), format_command("host", "apply")
     try:
-        if (current := applied.read_applied_settings(data)) is None:
-            return
-        chosen = applied.fill_fixed_settings(settings_file.read_settings_file(place.file), current)
-        if changed := ", ".join(change.name for change in list_changes(current, chosen)):
+        if changed := ", ".join(change.name for change in _list_unapplied(data, place.file)):
             yield Finding("settings-not-applied", Severity.MISSING, f"{place.file} is not applied: {changed}", applying)
     except OperatorError as error:
         yield Finding("settings-not-applied", Severity.MISSING, error.problem, f"{error.next_step}; then: {applying}")
     for edit in applied.list_edits(place.generated):
         step = ": ".join(filter(None, (_advise_edit(edit), " ".join(edit.lines))))
         yield Finding("generated-file-edited", Severity.MISSING, _describe_edit(edit), step)
+
+
+def _list_unapplied(data: Path, file: Path) -> list[settings_file.Change]:
+    if (current := applied.read_applied_settings(data)) is None:  # as for a further region, or before the migration
+        return []
+    return list_changes(current, applied.fill_fixed_settings(settings_file.read_settings_file(file), current))
 
 
 def show_settings(data: Path) -> Result:

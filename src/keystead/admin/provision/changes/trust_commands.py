@@ -29,7 +29,7 @@ from keystead.host.config import production
 from keystead.host.config.other_hosts import read_other_hosts
 from keystead.host.questions import require_yes
 from keystead.host.service_names import FRONT_END_SERVICE
-from keystead.host.system import HostClock
+from keystead.host.system import HostClock, HostDisk
 from keystead.output.result import Remark, Result
 from keystead.primitives.certificates import describe_invalid_period
 from keystead.primitives.server_certificates import merge_certificates
@@ -207,11 +207,17 @@ def _describe_host(root: Path) -> TrustReport:
     )
 
 
+def _read_state(root: Path) -> object:
+    published = HostDisk(prepend_root_directory(root, production.CONFIGURATION_DIRECTORY))
+    files = [published.read(file.name) for file in (production.TRUST_FILE, production.KMIP_TRUST_FILE)]
+    return certificate_store.read_certificates(root), files
+
+
 def _change_host(root: Path, change: Callable[[], None]) -> TrustReport:
     """Lock the host, and have a change backed up, so that a restore does not bring back the old certificates."""
     with existing_host.lock(root) as state:
-        before = certificate_store.read_certificates(root)
+        before = _read_state(root)
         change()
-        if has_changed := certificate_store.read_certificates(root) != before:
+        if has_changed := _read_state(root) != before:
             request_full_backup(state)
         return msgspec.structs.replace(_describe_host(root), changed=has_changed)
