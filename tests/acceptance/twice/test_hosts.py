@@ -20,7 +20,9 @@ def test_a_host_is_set_up_and_changed_twice(monkeypatch: pytest.MonkeyPatch) -> 
         first, second = (ProductionHost(Path(folder, name)) for name in "ab")
 
         def run(*words: str):
-            return run_keystead_command(*words, "--root", str(second.root if words[0] == "join" else first.root))
+            return run_keystead_command(
+                *words, "--root", str(second.root if words[0] == "join" else first.root), cwd=Path(folder)
+            )
 
         for name, text in {"password": "one", "next": "two", "access-key": "id\nsecret\n"}.items():
             Path(name).write_text(text)

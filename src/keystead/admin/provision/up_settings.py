@@ -4,11 +4,11 @@ import os
 from pathlib import Path
 from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from keystead.admin.backup.settings.applied import back_up_settings
 from keystead.admin.provision import up, up_options
+from keystead.admin.provision.changes.settings_report import describe_edits, report_changes
 from keystead.admin.provision.upgrade.settings_migration import needs_migration
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.advice import format_command
@@ -25,12 +25,6 @@ _TIMEOUT_SECONDS: Final = 600.0
 _SETTINGS_THAT_CUT_OFF: Final = frozenset({"trusted_proxies", "identity_names"})
 
 
-class ApplyReport(msgspec.Struct, frozen=True):
-    """The JSON output."""
-
-    changes: list[str]
-
-
 def apply_settings(data: Path, dialog: Dialog, *, dry_run: bool = False, yes: bool = False) -> Result:
     """Check the settings file, have the running services follow it, and back it up; raises OperatorError."""
     result = _apply_file(data, dialog, dry_run=dry_run, yes=yes)
@@ -42,11 +36,11 @@ def _apply_file(data: Path, dialog: Dialog, *, dry_run: bool, yes: bool) -> Resu
     directory = DataDirectory(data.resolve())
     last = require_applied_settings(data)
     chosen = up_options.read_file(directory.path)
-    chosen = replace(chosen, region=chosen.region or last.region, account_id=chosen.account_id or last.account_id)
+    chosen = applied.fill_fixed_settings(chosen, last)
     _check_settings(directory, chosen, last)
     changes = list_changes(last, chosen)
     lines = [change.describe() for change in changes]
-    report, remarks = ApplyReport(lines), _save_edits_aside(directory.path, dry_run=dry_run)
+    report, remarks = {"changes": report_changes(changes)}, _save_edits_aside(directory.path, dry_run=dry_run)
     if not changes or dry_run:
         verdict = "a run without --dry-run would change:" if changes else f"{SETTINGS_FILE} is applied already"
         return Result(report=report, changed=False, lines=[verdict, *lines], remarks=remarks)
@@ -88,9 +82,7 @@ def _save_edits_aside(data: Path, *, dry_run: bool) -> list[Remark]:
     for directory in read_region_installations(data):
         if not dry_run:
             applied.restore_edited_files(directory / RUN_DIRECTORY)
-        for edit in applied.list_edits(directory / RUN_DIRECTORY):
-            step = [f"to keep it, add this to {SETTINGS_FILE}:", *edit.lines] if edit.lines else []
-            remarks.append(Remark(f"warning: the edit of a generated file in {edit.file} is not in effect", step))
+        remarks += describe_edits(directory / RUN_DIRECTORY)
     return remarks
 
 

@@ -46,12 +46,17 @@ class Setting(msgspec.Struct, frozen=True):
     """``keystead.toml``, ``default``, or ``last applied`` if the file no longer has this value."""
 
 
+def report_changes(changes: list[settings_file.Change]) -> list[SettingChange]:
+    """Return changes for JSON output, without values that may contain a password."""
+    return [
+        SettingChange(change.name, *(settings_file.hide_secret(change.path, value) for value in change[1:]))
+        for change in changes
+    ]
+
+
 def describe_changes(plan: SettingsPlan, *, is_dry_run: bool, has_changed: bool) -> Result:
     """Return the result of a plan. ``has_changed`` tells of what else has changed, such as a certificate."""
-    changes = [
-        SettingChange(change.name, *(settings_file.hide_secret(change.path, value) for value in change[1:]))
-        for change in plan.changes
-    ]
+    changes = report_changes(plan.changes)
     report = ApplyReport(changes, plan.restarted, plan.added, plan.removed)
     lines = [f"  {change.describe()}" for change in plan.changes]
     moved = [

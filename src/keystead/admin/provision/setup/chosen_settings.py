@@ -77,8 +77,8 @@ def list_unapplied_options(options: HostOptions, *, is_new: bool) -> dict[str, R
     """Return a warning for each given option that the host does not follow. Never raises OperatorError."""
     if DEPLOYMENT_TARGETS[options.layout].has_pods:
         unapplied = () if is_new else sorted(options.given - _OPTIONS_OF_THE_RUN)
-        advice = ["change settings in the Helm chart's values"]
-        return {option: Remark(f"{option} was not applied again", advice) for option in unapplied}
+        advice = "change settings in the Helm chart's values"
+        return {option: Remark(f"{option} was not applied again", [advice]) for option in unapplied}
     differences = {}
     with suppress(OperatorError):  # keystead status reports what cannot be read
         for option, difference, advice in (*_compare_settings(options), *_compare_domain(options)):

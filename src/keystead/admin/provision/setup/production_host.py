@@ -353,7 +353,8 @@ def _check_services(options: HostOptions) -> None:
         if server.tls_cert is not None and server.tls_key is not None:
             certificate_checks.check_certificate_files(server.tls_cert, server.tls_key, options.root)
     modules = dict.fromkeys(service_names.list_initial_modules(options.modules), False)
-    settings = production.ProductionSettings(**options.to_settings_dict() | {"region": ""}, domain="", modules=modules)
+    chosen = msgspec.structs.replace(options, region="").to_settings_dict()
+    settings = production.ProductionSettings(**chosen, domain="", modules=modules)
     configurations = production.build_configurations(settings)
     settings_checks.check_services(configurations, list(configurations))
 
@@ -450,7 +451,11 @@ def _build_production_settings(
     names = options.tls_names
     if options.tls_cert is not None:
         names = up.read_certificate_names(install_files.prepend_root_directory(options.root, options.tls_cert))
-    fixed = {"region": installation.region, "account_id": installation.account_id, "database": installation.repository}
+    fixed: dict[str, Any] = {
+        "region": installation.region,
+        "account_id": installation.account_id,
+        "database": installation.repository,
+    }
     if options.database_password == incoming / production.STAGED_PASSWORD_FILE:
         fixed["database_password"] = None
     return production.ProductionSettings(
