@@ -263,7 +263,7 @@ def test_a_member_without_a_trail_is_listed_and_is_no_failure_once_it_is_accepte
     assert f"add --accept-break {PEER}:all" in site.errors
     assert site.verify() == 0
     assert "module-2: no trail" in site.errors
-    assert "module-1: no trail" not in site.output
+    assert "module-1: no trail" not in site.errors
     assert site.verify("--json") == 0
     (report,) = json.loads(site.output)
     assert any(f"module-2: no trail of {writer}" in site.errors for writer in report["absent_writers"])
