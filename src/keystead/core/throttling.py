@@ -10,7 +10,7 @@ def describe_quota(name: str, rate: float, service: ServiceWithQuotas) -> str:
     """Name a quota, its value, and the setting that raises it. ``rate`` is this server's share of the quota."""
     text = (
         f"The request quota {name} allows {round(rate, 6):.12g} per second on this server. To raise it, add "
-        f'"{name}=RATE" to request_quotas in keystead.toml on each host, and run keystead host apply.'
+        f'"{name}=RATE" to request_quotas in keystead.toml on each host, and run `keystead host apply`.'
     )
     if service in _SERVICES_OF_CHART:
         text += f" With Helm, set the value {service}.config.request_quotas.{name}=RATE instead."

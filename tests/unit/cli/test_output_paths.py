@@ -20,7 +20,7 @@ ONLY_READ = re.compile(
     r""".*\ --(accept-break|account-policy|add-policy|against|agent|archive|attestation-root|backup|backup-keys|boundary
         |ca-bundle|certificate|changes-from|config|data|device|domain-directory|encrypt-with|from|grants|identity-policy
         |key|key-stores|keys|medium|policy|private-key|public-key|s3-settings|sign-with|signature|source-ca|trail|trust
-        |weed|target-.*|.*-file|(.*-)?tls-(cert|key)|object-store-credentials)
+        |weed|settings|target-.*|.*-file|(.*-)?tls-(cert|key)|object-store-credentials)
     |.*\ (application|approved|archive|file|files|objects|policy|receipt|signatures|source)
     |(backup\ drill|backup\ fetch|restore)\ --(old-)?recovery-key
     |objects\ .*\ --credentials

@@ -34,6 +34,8 @@ FAILURES: Mapping[str, tuple[tuple[str, ...], ExitStatus]] = {
     "host remove-operator-key": (("none", "--copy-sha256", "0", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host replace-keys": (("--exposed-at", "2020-01-31T12:00Z", *MISSING_DATA_OPTIONS), ExitStatus.NOT_FOUND),
     "host admit": (("--key", "none"), ExitStatus.USAGE),
+    "host apply": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
+    "host show": (("--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host cores": (("4", "--root", "nowhere"), ExitStatus.NOT_FOUND),
     "host add-service storage": (
         ("--object-store", "https://s3.example", "--object-store-credentials", "none", "--root", "nowhere"),

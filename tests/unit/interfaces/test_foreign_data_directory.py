@@ -57,11 +57,29 @@ def remove_access_of_others() -> None:
 
 def test_every_default_is_checked_except_by_commands_with_their_own_check() -> None:
     unchecked = {path for path, option in OPTIONS_WITH_DEFAULT.items() if option.callback is None}
-    assert unchecked == {("backup",), ("operator", "sign"), ("restore",), ("shred", "verify")}
+    assert unchecked == {
+        ("backup",),
+        ("host", "apply"),
+        ("host", "show"),
+        ("operator", "sign"),
+        ("restore",),
+        ("shred", "verify"),
+    }
 
 
 @pytest.mark.parametrize(
-    "command", ["up", "status", "env", "principal list", "backup --to file", "backup now", "shred verify ."]
+    "command",
+    [
+        "up",
+        "status",
+        "env",
+        "principal list",
+        "backup --to file",
+        "backup now",
+        "shred verify .",
+        "host apply",
+        "host show",
+    ],
 )
 def test_commands_refuse_a_cloned_directory(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     subprocess.run(["sh", "-c", CLONE], check=True)

@@ -32,6 +32,7 @@ ASKING_COMMANDS = {
     "admin/iam/sealing_keys.py": ["principal reinstate"],
     "admin/provision/changes/emergency_mode.py": ["host emergency on"],
     "admin/provision/changes/take_over.py": ["take-over"],
+    "admin/provision/changes/apply.py": ["host apply"],
     "admin/provision/changes/trust_commands.py": ["host trust switch"],
     "admin/provision/healing/command.py": ["rotation begin"],
     "admin/provision/setup/join_hosts.py": ["host accept"],

@@ -80,10 +80,10 @@ def convert_settings(values: Mapping[str, Any]) -> HostSettings:
         raise UsageError(str(error).replace("`$.", "`"), "see docs/reference/configuration.md") from None
     check_overrides(settings)
     request_quotas.parse_options(settings.request_quotas)
-    _check_certificate("", settings.tls_cert, settings.tls_key, settings.tls_names)
-    _check_certificate("identity_", settings.identity_tls_cert, settings.identity_tls_key, ())
+    _check_tls_settings("", settings.tls_cert, settings.tls_key, settings.tls_names)
+    _check_tls_settings("identity_", settings.identity_tls_cert, settings.identity_tls_key, ())
     if settings.kmip:
-        _check_certificate("kmip.", settings.kmip.tls_cert, settings.kmip.tls_key, settings.kmip.tls_names)
+        _check_tls_settings("kmip.", settings.kmip.tls_cert, settings.kmip.tls_key, settings.kmip.tls_names)
     if settings.database is not None and _URL_WITH_PASSWORD.search(settings.database):
         raise UsageError("the URL in database has a password", "put it into a file, and name that in database_password")
     if not settings.host.strip():
@@ -105,7 +105,7 @@ def decode_path(_kind: type, value: object) -> Path:
     return Path(value)
 
 
-def _check_certificate(prefix: str, certificate: Path | None, key: Path | None, names: tuple[str, ...]) -> None:
+def _check_tls_settings(prefix: str, certificate: Path | None, key: Path | None, names: tuple[str, ...]) -> None:
     if (certificate is None) != (key is None):
         raise UsageError("TLS needs a certificate and its key", f"set both {prefix}tls_cert and {prefix}tls_key")
     if certificate is not None and names:

@@ -192,11 +192,13 @@ def _switch_services(
         return service_restarts.advise_restarts(root, plan.restarted, plan.added, plan.removed)
     try:
         return restarts.run(plan.removed, plan.restarted, plan.added)
-    except OperatorError as error:
-        dialog.report_progress(error.problem, "returning to the last settings that worked")
+    except (OperatorError, KeyboardInterrupt) as error:
+        dialog.report_progress("returning to the last settings that worked")
         _write_files(root, plan.desired, plan.applied)
         settings_certificates.put_back_certificates(root, plan, certificates)
         restarts.undo(plan.added)
+        if isinstance(error, KeyboardInterrupt):
+            raise
         raise OperatorError(
             f"nothing was applied, and the host runs with its former settings again: {error.problem}", error.next_step
         ) from None

@@ -22,7 +22,7 @@ def install_secrets(root: Path, plan: SettingsPlan) -> bool:
     """Write all but generated certificates. Return whether a copy of an operator's secret has changed."""
     settings, has_changed = plan.desired, False
     for name in SERVICES.keys() & plan.added:
-        _set_up_service(root, name, plan)
+        set_up_service(root, name, settings)
     if settings.database_password is not None and "database_password" in plan.touched:
         has_changed = database_password.install_password(root, settings, settings.database_password)
     if needs_object_store_credentials(root, plan):
@@ -39,10 +39,11 @@ def install_secrets(root: Path, plan: SettingsPlan) -> bool:
     return has_changed
 
 
-def _set_up_service(root: Path, name: str, plan: SettingsPlan) -> None:
+def set_up_service(root: Path, name: str, settings: production.ProductionSettings) -> None:
+    """Give a service its key, and access to the database."""
     service, state = SERVICES[name], prepend_root_directory(root, production.STATE_DIRECTORY)
     if service.uses_database:
-        _grant_database_access(root, name, plan.desired.locate_repository(names.FRONT_END_SERVICE))
+        _grant_database_access(root, name, settings.locate_repository(names.FRONT_END_SERVICE))
     if service.permission or service.publishes_key:
         public_key = service_files.ensure_operator_key(root, name)
         if service.publishes_key:

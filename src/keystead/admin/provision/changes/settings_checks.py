@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs
 
+from keystead.admin.common import clone_checks
 from keystead.admin.provision import existing_host, up
 from keystead.admin.provision.changes.settings_plan import SERVERS, SettingsPlan
 from keystead.admin.provision.database import database_password
@@ -17,6 +18,7 @@ from keystead.errors import NotFoundError, UsageError
 from keystead.host import compose, listener
 from keystead.host import service_names as names
 from keystead.host.certificate_store import uses_generated_files
+from keystead.host.commands.table import COMMANDS
 from keystead.host.config import production, request_quotas, schema
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.settings_file import flatten_settings
@@ -31,6 +33,9 @@ def check_plan(root: Path, plan: SettingsPlan) -> None:
     check_services(plan.after, [name for name in plan.after if plan.after[name] != plan.before.get(name)])
     _check_certificates(root, plan)
     _check_addresses(root, plan)
+    for service in {names.AUDIT_ARCHIVER_SERVICE, names.STORAGE_SERVICE} & {*plan.added}:
+        # A clone must not begin to write where its original does.
+        clone_checks.check_command(COMMANDS[f"host add-service {service}"], existing_host.find_state_directory(root))
     if "audit_archives" in plan.touched:
         check_archives(root, settings.audit_archives, is_in_containers=existing_host.is_in_containers(root))
     if settings.object_store is not None and plan.touched & {"object_store", "object_store_credentials"}:
@@ -40,7 +45,7 @@ def check_plan(root: Path, plan: SettingsPlan) -> None:
             storage_setup.read_credentials_file(settings.object_store_credentials)
     if settings.key_stores is not None and "key_stores" in plan.touched:
         existing_host.require_units(root)
-        _check_key_store_backends(prepend_root_directory(root, settings.key_stores))
+        check_key_store_backends(prepend_root_directory(root, settings.key_stores))
     if settings.database is not None and plan.touched & {"database", "database_password"}:
         check_database_files(settings.database, root)
         password = settings.database_password if "database_password" in plan.touched else None
@@ -168,7 +173,8 @@ def check_archives(root: Path, destinations: Sequence[str], *, is_in_containers:
             compose.require_visible(Path(destination))
 
 
-def _check_key_store_backends(path: Path) -> None:
+def check_key_store_backends(path: Path) -> None:
+    """Raise OperatorError unless a file lists the backends of custom key stores."""
     if not presence.exists(path):
         raise NotFoundError(
             f"there is no file {path}",

@@ -12,6 +12,7 @@ import msgspec
 from keystead.admin.backup.pods.objects import load_recovery_key, prepare_backups
 from keystead.admin.common import kubernetes, systemd_units
 from keystead.admin.provision.changes import apply, settings_checks
+from keystead.admin.provision.changes.service_secrets import set_up_service
 from keystead.admin.provision.setup import archive_directories, install_files, storage_setup
 from keystead.admin.provision.setup.host_options import HostOptions, ProvisionedHost
 from keystead.bootstrap.supervisor.first_start import load_or_create_operator_key
@@ -68,6 +69,8 @@ class DeploymentTarget(ABC):
             raise UsageError("the container images have no storage service", "omit --object-store")
         if options.devices:
             raise UsageError("the container images include no library for hardware security modules", "omit --device")
+        if options.key_stores is not None:
+            raise UsageError("the container images have no key store service", "remove key_stores")
 
     def install_prerequisites(self, root: Path) -> None:  # noqa: B027 - most need nothing
         """Install whatever the services need on every host, if it is missing; raises OperatorError."""
@@ -170,6 +173,10 @@ class SystemdTarget(_SingleHostTarget):
         if options.object_store is not None:
             storage_setup.check_object_store(options)
             storage_setup.read_credentials_file(options.object_store_credentials)
+        if options.key_stores is not None:
+            settings_checks.check_key_store_backends(
+                install_files.prepend_root_directory(options.root, production.KEY_STORE_BACKENDS_FILE)
+            )
         if options.devices and len(options.devices) != options.modules:
             raise UsageError(
                 f"each of this host's {options.modules} modules needs its own HSM", "repeat --device for each module"
@@ -178,7 +185,9 @@ class SystemdTarget(_SingleHostTarget):
             settings_checks.check_database_files(options.database, options.root)
 
     def finish_setup(self, options: HostOptions, settings: production.ProductionSettings) -> None:
-        """Prepare the archives."""
+        """Prepare the archives and the key store service."""
+        if settings.key_stores is not None:
+            set_up_service(options.root, service_names.KEY_STORE_SERVICE, settings)
         archive_directories.prepare_directories(settings.audit_archives, options.root)
 
     def list_start_commands(self, settings: production.ProductionSettings) -> list[str]:

@@ -136,6 +136,18 @@ def test_a_service_that_does_not_come_back_returns_the_host_to_its_last_settings
     assert "settings-not-applied" in list_problems(root)
 
 
+def test_an_operator_who_stops_waiting_gets_the_last_settings_back(root, systemd) -> None:
+    before, healthy = read_configurations(root), systemd.judge
+
+    def interrupt_once(*_: object) -> None:
+        systemd.judge = healthy
+        raise KeyboardInterrupt
+
+    systemd.judge = interrupt_once
+    assert apply_settings(root, "most_keys = 5") != 0
+    assert (read_configurations(root), systemd.commands) == (before, ["restart cryptography"] * 2)
+
+
 def test_no_module_restarts_while_another_is_not_ready(root, systemd) -> None:
     systemd.health["module-2"] = HealthReport(live=False, ready=False, problem="down")
     assert apply_settings(root, "audit_keep = 5") == ExitStatus.REFUSED

@@ -237,9 +237,12 @@ def test_init_begins_with_a_given_file_whose_comments_stay() -> None:
 
 def test_init_keeps_the_values_of_a_file_that_the_host_has(capsys: Capture) -> None:
     host = Host()
-    HostDisk(host.root / "etc/keystead").write("keystead.toml", b"port = 443\n")
+    files = HostDisk(host.root / "etc/keystead")
+    files.write("keystead.toml", b'port = 443\nkey_stores = "/etc/keystead/key-stores.toml"\n')
+    files.write("key-stores.toml", b"")
     found = read_configurations(host.init("--port 8443 --cores 3").root)["cryptography"]
     assert (found["port"], found["cores"]) == (443, 3)
+    assert files.read("keystores.pub")
     assert "--port was not applied" in capsys.readouterr().err
 
 
