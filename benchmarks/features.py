@@ -1,5 +1,6 @@
 """Calls of the client library, requests and commands for many files, each at two sizes that are ten times apart."""
 
+import json
 import os
 import resource
 from collections.abc import Callable, Iterator
@@ -14,6 +15,8 @@ from benchmarks.peers import KEYSTEAD, Shell, open_shell
 from benchmarks.processor import ProcessorTime
 from benchmarks.report import Figure, Options
 from benchmarks.service import make_root_signer, run_temporary_keystead
+from tests.acceptance.production_hosts import retry_until_success
+from tests.acceptance.service import Service, run_keystead_command
 
 SIZES: Final = (70, 700)
 _CALLS: Final = 30
@@ -48,11 +51,21 @@ def _measure_tenants(size: int) -> Iterator[_Cost]:
         encrypted = list(zip(names, tenants.encrypt_many(items), strict=True))  # the first uses
         yield _measure("encrypt_many, for each of {} tenants", size, partial(tenants.encrypt_many, items))
         yield _measure("decrypt_many, for each of {} tenants", size, partial(tenants.decrypt_many, encrypted))
+        _allow_describing_the_domain(service)
         requests = signer.sign_requests("Keystead.DescribeDomain", [{}] * _CALLS)
         describe = partial(send_requests, signer.port, requests, connections=1)
+        retry_until_success(describe)  # until the authentication service has loaded the policy
         yield _measure("DescribeDomain with {} keys", _CALLS, describe)
         eraser = library.connect(service, "eraser", ["erase"])
         yield _measure("erase, one of {} tenants", _CALLS, lambda: [eraser.erase(name) for name in names[:_CALLS]])
+
+
+def _allow_describing_the_domain(service: Service) -> None:
+    policy = service.data.with_name("account.json")
+    statement = {"Effect": "Allow", "Action": ["*", "keystead:DescribeDomain"], "Resource": "*"}
+    policy.write_text(json.dumps({"Version": "2012-10-17", "Statement": statement}))
+    update = ("principal", "update", "root", "--add-policy", str(policy))
+    run_keystead_command(*update, "--data", str(service.data)).check_returncode()
 
 
 def _measure_files(size: int) -> Iterator[_Cost]:

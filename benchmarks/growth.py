@@ -19,6 +19,8 @@ from tests.acceptance.service import query_repository, running_keystead
 
 _LOAD_SECONDS: Final = 130
 """Covers two audit files and two backup segments, which each take a little more than a minute."""
+_INDEX_COMMIT_SECONDS: Final = 4
+"""The event reader commits once the requests have paused."""
 _DISK_BYTES: Final = 20_000_000_000
 _DAY_SECONDS: Final = 86_400
 
@@ -47,6 +49,7 @@ def measure_rate(rate: int) -> list[Figure]:
             before = _measure_sizes(folder)
             asyncio.run(_send_evenly(signer.port, requests, rate))
             run("backup", "now", "--data", data)
+            time.sleep(_INDEX_COMMIT_SECONDS)
             growth = {part: size - before[part] for part, size in _measure_sizes(folder).items()}
             archived_bytes = growth["audit trails"] * wait_until(lambda: _measure_compression(archive))
     segments = growth.pop("segments")
