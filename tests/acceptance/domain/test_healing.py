@@ -181,6 +181,6 @@ def test_each_region_heals_by_itself(tmp_path):
         region, version = host.data / "regions/eu-west-1", DomainOperator(host.service).state.version
         copy = keep_modules(region, tmp_path / "copy")
         host.run(f"rotation begin --data {region}")
-        wait_until(lambda: read_rotation(region)["stage"] == "resealed")
+        wait_until(lambda: read_rotation(region)["stage"] == "retired")
         assert list_openers_of_newest_key(copy, region) == []
         assert DomainOperator(host.service).state.version == version

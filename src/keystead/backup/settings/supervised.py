@@ -33,7 +33,7 @@ class SupervisedSettings(msgspec.Struct, frozen=True):
     files: dict[str, bytes] = {}
     """The content of the operator's certificates and their keys, by setting."""
     options: str = ""
-    """This and the following members are those of version 0.12. Writing them ends with 0.14."""
+    """This and the following members are those of version 0.12, and written for it. Ends with 0.14."""
     edits: dict[str, dict[str, Any]] = {}
     left_out: dict[str, list[str]] = {}
 

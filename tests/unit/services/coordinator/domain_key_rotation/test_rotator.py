@@ -363,7 +363,7 @@ def test_a_rotation_reports_missing_signatures_once() -> None:
             "the addition of a domain key requires a quorum's signatures: `keystead domain request add-domain-key`",
             (
                 "the retirement of the old domain key requires a quorum's signatures: "
-                f"keystead domain request retire-domain-key {old.hex()}"
+                f"`keystead domain request retire-domain-key {old.hex()}`"
             ),
         ]
 
