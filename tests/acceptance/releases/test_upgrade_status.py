@@ -140,7 +140,8 @@ def test_automatic_backups_of_the_last_release_raise_no_false_alarm(tmp_path: Pa
         subprocess.run([*old, *setup, "--data", data], check=True)
         assert list_codes(show_status(data, "--json")) == ["backup-target-on-host", "no-drill"]
         assert "can be restored" in run_successfully("status", "--data", data)
-        subprocess.run([*old, "access", "grant", "shop", "--key=tenant/*", "--job=erase", "--data", data], check=True)
+        granting = ("access", "grant", "shop", "--key=tenant/*", "--job=erase")
+        subprocess.run([*old, *granting, "--data", data], cwd=tmp_path, check=True)
         forecast = list_codes(show_status(data, "--json"))
         assert "key-eraser-too-wide" in forecast, "only this version has that rule"
     with running_keystead(data):
