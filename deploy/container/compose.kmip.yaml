@@ -1,4 +1,4 @@
-# Adds the KMIP service to compose.yaml. Use both files from the first start on, as docs/how-to/kmip.md says.
+# Adds the KMIP service to compose.yaml. docs/how-to/kmip.md says how, also for an existing installation.
 # This is not a profile, because the domain must list the service, and other installations should not have its key.
 services:
   init:

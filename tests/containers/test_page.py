@@ -180,6 +180,27 @@ def test_the_last_release_is_upgraded_and_returns(engine: Engine) -> None:
     assert decrypt(engine) == old
 
 
+def test_an_upgraded_installation_keeps_its_edits_changes_a_setting_and_gets_kmip(engine: Engine) -> None:
+    check_out_last_release(engine)
+    start(engine, "old")
+    (volume,) = engine.type("realpath data/volumes/keystead_configuration/_data").split()
+    engine.type(f"sed -i '1i notify_after = 77' {volume}/coordinator.toml")
+    engine.type(CD_COMMAND, *pages.read_upgrade_commands("With Compose"))
+    assert re.search(r"overrides.coordinator.notify_after +77", engine.type(CD_COMMAND, "keystead host show"))
+
+    applied = engine.type(CD_COMMAND, *(f"{command} 2>&1" for command in read_commands("Change a setting")))
+    engine.type(
+        CD_COMMAND, re.findall(r"next: (.*restart coordinator)", applied)[0], "docker compose up --detach --wait"
+    )
+    assert "automatic rotation is on" in engine.type(CD_COMMAND, "keystead rotation status")
+
+    adding = pages.find_inline_code("kmip.md", "In containers", "keystead host add-service")
+    engine.type(CD_COMMAND, CREATE_CERTIFICATE_COMMAND, adding, *pages.read_commands("kmip.md", "In containers"))
+    paths = [Path(engine.type(CD_COMMAND, "pwd"), name) for name in ("nas.pem", "nas.key", "ca.pem")]
+    with KmipClient(KmipClientFiles("keystead-kmip", KMIP_PORT, *paths, "", ""), address="127.0.0.1") as client:
+        assert len(client.get(client.store(kmip.make_create_item()))) == 32
+
+
 def test_a_kmip_client_creates_a_key_and_gets_it_also_after_a_restore(engine: Engine) -> None:
     commands = pages.read_commands("kmip.md", "In containers")
     engine.type(CD_COMMAND, CREATE_CERTIFICATE_COMMAND, "echo COMPOSE_PROFILES=metrics > .env", *commands)

@@ -1,5 +1,6 @@
 """A restart of ``keystead up`` keeps its options in its settings file."""
 
+import re
 import shutil
 import tomllib
 from contextlib import closing
@@ -9,11 +10,12 @@ import pytest
 
 from keystead.host.terminal import ExitStatus
 from tests.acceptance.probes import wait_until
-from tests.acceptance.service import only_sqlite, run_keystead_command, running_keystead
+from tests.acceptance.service import change_settings, only_sqlite, run_keystead_command, running_keystead
 from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
 from tests.questions import find_repetition
 from tests.simulators.identity_provider import IdentityProvider
+from tests.twice import run_twice
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), only_sqlite("the directory is copied")]
 
@@ -131,3 +133,30 @@ def test_a_start_applies_a_valid_edit_and_survives_a_bad_one(tmp_path):
             assert "the last settings that worked stay" in "".join(service.lines)
             service.create_client().create_key()
         assert file.read_text() == text
+
+
+def test_apply_restarts_what_must_restart_and_returns_if_that_fails(tmp_path):
+    data, archive = tmp_path / "data", tmp_path / "archive"
+    archive.mkdir()
+
+    def run(*words):
+        return run_keystead_command(*words, "--data", str(data))
+
+    with running_keystead(data) as service:
+        client = service.create_client(retries={"max_attempts": 10})
+        client.create_key()
+        change_settings(data, audit_archives=(str(archive),), most_keys=1)
+        assert "most_keys: 100000 -> 1" in run("host", "apply", "--dry-run").stdout
+        assert "settings-not-applied" in run("status", "--check", "--json").stdout
+        run_twice(run, "host apply")
+        wait_until(lambda: any(archive.iterdir()))
+        with pytest.raises(client.exceptions.LimitExceededException):
+            client.create_key()
+        assert re.search(r"most_keys +1 +keystead.toml", run("host", "show").stdout)
+
+        change_settings(data, overrides={"authentication": {"operator_key": "missing"}})
+        assert "the last ones that worked stay" in run("host", "apply").stderr
+        assert len(client.list_keys()["Keys"]) == 1
+
+        change_settings(data, storage_port=1)
+        assert run("host", "apply").returncode == ExitStatus.WAITING

@@ -186,8 +186,8 @@ def _derive_other_services(current: Configurations) -> dict[str, Any]:
         values["audit_archives"] = tuple(archiver.destinations)
     if fetcher := current.get(names.JWKS_FETCHER_SERVICE):
         values["issuer_hosts"] = tuple(fetcher.hosts)
-    if key_stores := current.get(names.KEY_STORE_SERVICE):
-        values["key_stores"] = Path(key_stores.backing)
+    if names.KEY_STORE_SERVICE in current:
+        values["key_stores"] = production.KEY_STORE_BACKENDS_FILE
     if (metrics := current.get(names.METRICS_SERVICE)) and metrics.port != production.METRICS_PORT:
         values["metrics_port"] = metrics.port
     return values

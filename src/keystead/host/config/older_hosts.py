@@ -24,6 +24,7 @@ from keystead.primitives import presence
 _OPTIONS_FILE: Final = RUN_DIRECTORY / "options"
 """Has the command line of the last ``keystead up``."""
 _SETUP_FILE: Final = RUN_DIRECTORY / "setup.json"
+_TARGET_UNITS: Final = (Path("/etc/systemd/system/keystead.target"), Path("/usr/lib/systemd/system/keystead.target"))
 _ALL_ADDRESSES: Final = "0.0.0.0"  # noqa: S104 - of the metrics exporter in a container
 
 
@@ -102,7 +103,7 @@ def read_production_host(root: Path) -> OlderHost[ProductionSettings]:
     known_as = endpoint.read_public_name(state) or usual_name
     is_chosen = known_as != usual_name and listener.is_name_covered(known_as, certificate_names)
     setup, installation = _read_setup_record(state), DataDirectory(state).read_installation()
-    metrics_host = getattr(current.get(names.METRICS_SERVICE), "host", "")
+    has_units = root != Path("/") or any(map(presence.exists, _TARGET_UNITS))
     settings = replace(
         settings,
         account_id=installation.account_id if installation else None,
@@ -110,9 +111,8 @@ def read_production_host(root: Path) -> OlderHost[ProductionSettings]:
         public_name=known_as if is_chosen else "",
         disk_encryption=setup.disk_encryption,
         operator_keys=tuple(map(Path, setup.operator_keys)),
-        metrics_host=_ALL_ADDRESSES
-        if metrics_host == _ALL_ADDRESSES and _is_in_container(root)
-        else settings.metrics_host,
+        metrics_host=settings.metrics_host if has_units else _ALL_ADDRESSES,
+        has_units=has_units,
     )
     if settings.kmip and settings.kmip.tls_cert is None:
         own_names = _read_certificate_names(root, current[names.KMIP_SERVICE].tls_cert)
@@ -133,23 +133,25 @@ def read_production_host(root: Path) -> OlderHost[ProductionSettings]:
     return OlderHost(settings, files, losses)
 
 
-def _is_in_container(root: Path) -> bool:
-    return not presence.exists(root / "etc/systemd/system/keystead.target")
+def load_file(file: Path) -> Any:  # noqa: ANN401 - of any service
+    """Return the configuration in a service's file itself, not in its applied copy; None if there is no file."""
+    return toml_io.load(file, SERVICES[file.stem.partition("-")[0]].schema) if presence.exists(file) else None
 
 
 def _load_configurations(directory: Path, state: Path) -> dict[str, Any]:
     """After an earlier migration, its copy stands in for a file that is invalid, or that every host needs."""
-    current: dict[str, Any] = {}
-    copies = directory / applied.APPLIED_DIRECTORY
+    current = {}
     for name in production.list_configurable_services(state):
+        file, copy = directory / f"{name}.toml", directory / applied.APPLIED_DIRECTORY / f"{name}.toml"
         try:
-            found = production.load_configurations(directory, [name])
+            found = load_file(file)
         except OperatorError:
-            if not (found := production.load_configurations(copies, [name])):
+            if (found := load_file(copy)) is None:
                 raise
-        if not found and not SERVICES[name.partition("-")[0]].enabled_by:
-            found = production.load_configurations(copies, [name])
-        current |= found
+        if found is None and not SERVICES[name.partition("-")[0]].enabled_by:
+            found = load_file(copy)
+        if found is not None:
+            current[name] = found
     return current
 
 

@@ -17,10 +17,12 @@ from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes import apply
 from keystead.admin.provision.setup.host_options import HostOptions
 from keystead.admin.provision.setup.init import initialize_host
+from keystead.admin.provision.setup.install_files import prepend_root_directory
+from keystead.admin.provision.upgrade.settings_migration import migrate_host_settings
 from keystead.backup.settings.value import InstallationSettings, read_settings_file
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.host import compose
-from keystead.host.config import production
+from keystead.host.config import applied, production
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.layout import COMPOSE_DIRECTORY_VARIABLE
 from keystead.host.service_names import FRONT_END_SERVICE
@@ -49,6 +51,8 @@ def initialize_containers(options: HostOptions, operator_keys: Sequence[Path], c
     state = options.state_directory
     incoming = state / production.INSTALL_STAGING_DIRECTORY
     is_new = not presence.exists(state / INSTALLATION_FILE)
+    if not is_new:
+        _use_applied_settings(options.root)
     options = add_defaults(options, os.environ, read_settings_file(incoming) or InstallationSettings())
     missing = list_missing_protections() if options.strict else []
     refusal = process_hardening.build_strict_error(missing, f"run: {compose.format_waiver()}")
@@ -65,6 +69,13 @@ def initialize_containers(options: HostOptions, operator_keys: Sequence[Path], c
         _set_strictness(options.root, is_strict=options.strict)
     _record_variables(state, variables)
     return result
+
+
+def _use_applied_settings(root: Path) -> None:
+    """Migrate the files of an earlier version, and save later edits of generated files aside."""
+    with suppress(OSError):  # a full disk must not keep the services from starting
+        migrate_host_settings(root)
+        applied.restore_edited_files(prepend_root_directory(root, production.CONFIGURATION_DIRECTORY))
 
 
 def add_defaults(options: HostOptions, variables: Mapping[str, str], restored: InstallationSettings) -> HostOptions:

@@ -113,7 +113,7 @@ def _store_settings(data: Path, host: OlderHost[Any]) -> None:
 
 def _is_readable(file: Path) -> bool:
     try:
-        return bool(production.load_configurations(file.parent, [file.stem]))
+        return older_hosts.load_file(file) is not None
     except OperatorError:
         return False
 
@@ -136,6 +136,6 @@ def _rewrite_equal_files(generated: Path, configurations: dict[str, Any]) -> Non
         if _is_readable(file := generated / f"{name}.toml"):
             lines = file.read_bytes().splitlines()
             has_comments = any(b"#" in line and not line.startswith(b"# Written by keystead") for line in lines)
-            if not has_comments and production.load_configurations(generated, [name])[name] == configuration:
+            if not has_comments and older_hosts.load_file(file) == configuration:
                 equal[name] = configuration
     applied.write_generated_files(generated, equal)

@@ -20,6 +20,7 @@ def host(tmp_path, monkeypatch) -> HostOptions:
     """Return the options for a host whose modules are not strict. Installing it is what other tests are for."""
     monkeypatch.setattr(compose_host, "initialize_host", lambda *_, **__: 0)
     monkeypatch.setattr(compose_host, "list_missing_protections", list)
+    monkeypatch.setattr(compose_host, "migrate_host_settings", lambda _: None)
     monkeypatch.setenv("KEYSTEAD_COMPOSE_DIRECTORY", str(tmp_path))
     options = HostOptions(root=tmp_path)
     (options.state_directory / "incoming").mkdir(parents=True)
@@ -64,6 +65,14 @@ def test_an_existing_host_becomes_strict_only_if_its_modules_then_start(host, mo
     (host.state_directory / "installation.toml").touch()
     monkeypatch.setattr(compose_host, "list_missing_protections", lambda: missing)
     assert start(host) == (not missing)
+
+
+def test_a_start_saves_an_edit_of_a_generated_file_aside(host, monkeypatch):
+    monkeypatch.setenv("KEYSTEAD_STRICT", "false")
+    (host.state_directory / "installation.toml").touch()
+    (host.root / "etc/keystead/module-1.toml").write_text("strict = true")
+    assert not start(host)
+    assert (host.root / "etc/keystead/module-1.toml.edited-1").read_text() == "strict = true"
 
 
 def test_a_restore_adds_only_known_variables_that_are_not_set(host, monkeypatch):

@@ -14,6 +14,7 @@ from keystead.admin.provision.upgrade.settings_migration import (
 )
 from keystead.errors import OperatorError
 from keystead.host.config import applied, production
+from keystead.host.config.older_hosts import load_file
 from keystead.host.config.settings_file import list_changes, read_settings_file
 from tests.release_files import RELEASES
 
@@ -37,7 +38,7 @@ class Host:
         (self.data / "domain/format-level").write_text("12")
 
     def read_files(self):
-        return production.load_configurations(self.directory, production.list_configurable_services(self.data))
+        return {file.stem: load_file(file) for file in self.directory.glob("*.toml") if file.stem != "keystead"}
 
     def migrate(self):
         """Return the settings in the file, which must generate exactly what the host had."""
