@@ -58,6 +58,7 @@ def commands(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(sys, "prefix", "/opt/keystead-next")  # wherever the tests run
     monkeypatch.setattr(systemd_units.os, "geteuid", lambda: 0)
     monkeypatch.setattr(systemd_units, "run_command", run)
+    monkeypatch.setattr(systemd_units, "count_restarts", lambda _: 0)
     monkeypatch.setattr(systemd_units, "UNIT_DIRECTORY", tmp_path / "units")
     monkeypatch.setattr(
         systemd_units,
