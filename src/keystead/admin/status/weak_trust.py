@@ -29,7 +29,7 @@ def find_weak_trust(configuration: Path) -> Iterator[Finding]:
     if any(list_files_with_unverified_database(configuration)):
         what = "the database's server is not verified, so whoever intercepts the connection gets the login"
         applying = format_command("host", "apply", root=configuration.parents[1])
-        step = f"set sslmode=verify-full in {SETTINGS_FILE}, and run {applying}: see docs/how-to/postgresql.md"
+        step = f"set sslmode=verify-full in {SETTINGS_FILE}, as docs/how-to/postgresql.md says, and run: {applying}"
         yield Finding("production-database-verification", Severity.MISSING, what, step)
 
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from keystead.errors import FormatError, OperatorError
 from keystead.host import endpoint, listener
 from keystead.host import service_names as names
+from keystead.host.advice import format_command
 from keystead.host.config import applied, older_files, production, toml_io
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.production import ProductionSettings
@@ -125,7 +126,7 @@ def read_production_host(root: Path) -> OlderHost[ProductionSettings]:
     losses = {}
     for name, generated in production.build_configurations(settings).items():
         if getattr(generated, "tls_cert", None) and name in current and current[name].tls_cert is None:
-            step = "the next 'keystead host apply' turns it on, so prepare its clients for TLS"
+            step = f"the next {format_command('host', 'apply')} turns it on, so prepare its clients for TLS"
             losses[directory / f"{name}.toml"] = Loss(
                 f"the {name} service has no TLS, although the front end has", step
             )

@@ -73,10 +73,8 @@ def describe_changes(plan: SettingsPlan, *, is_dry_run: bool, has_changed: bool)
 
 def describe_edits(generated: Path) -> list[Remark]:
     """Say for each edit of a generated file what the settings file needs for the same effect."""
-    return [
-        Remark(_describe_edit(edit), [f"{_advise_edit(edit)}:" if edit.lines else _advise_edit(edit), *edit.lines])
-        for edit in applied.list_edits(generated)
-    ]
+    edits = applied.list_edits(generated)
+    return [Remark(_describe_edit(edit), _advise_edit(edit, "\n").splitlines()) for edit in edits]
 
 
 def _describe_edit(edit: applied.Edit) -> str:
@@ -85,26 +83,27 @@ def _describe_edit(edit: applied.Edit) -> str:
     return f"{edit.file} was {'edited' if presence.exists(edit.file) else 'deleted'}, but it is a generated file"
 
 
-def _advise_edit(edit: applied.Edit) -> str:
+def _advise_edit(edit: applied.Edit, separator: str) -> str:
     applying = format_command("host", "apply")
+    keeping = separator.join((f"to keep the edit, add this to {SETTINGS_FILE}:", *edit.lines))
     if edit.is_saved:
-        keeping = f"; to keep it, run {applying} after adding to {SETTINGS_FILE}" if edit.lines else ""
-        return f"to give the edit up, delete that file{keeping}"
-    keeping = f"; to keep the edit, first add to {SETTINGS_FILE}" if edit.lines else ""
-    return f"restore it with {applying}{keeping}"
+        steps = [keeping, f"and then run: {applying}"] if edit.lines else []
+        return separator.join(("to give the edit up, delete that file;", *steps)).removesuffix(";")
+    return separator.join((keeping, f"and then run: {applying}")) if edit.lines else f"to restore it, run: {applying}"
 
 
 def find_settings_problems(data: Path) -> Iterator[Finding]:
     """Yield what keeps a host from following its settings file, in any layout that has applied settings."""
-    place, applying = applied.locate_settings(data), format_command("host", "apply")
+    place, step = applied.locate_settings(data), format_command("host", "apply")
     try:
-        if changed := ", ".join(change.name for change in _list_unapplied(data, place.file)):
-            yield Finding("settings-not-applied", Severity.MISSING, f"{place.file} is not applied: {changed}", applying)
+        changed = ", ".join(change.name for change in _list_unapplied(data, place.file))
+        problem = changed and f"{place.file} is not applied: {changed}"
     except OperatorError as error:
-        yield Finding("settings-not-applied", Severity.MISSING, error.problem, f"{error.next_step}; then: {applying}")
+        problem, step = error.problem, f"{error.next_step}; then: {step}"
+    if problem:
+        yield Finding("settings-not-applied", Severity.MISSING, problem, step)
     for edit in applied.list_edits(place.generated):
-        step = ": ".join(filter(None, (_advise_edit(edit), " ".join(edit.lines))))
-        yield Finding("generated-file-edited", Severity.MISSING, _describe_edit(edit), step)
+        yield Finding("generated-file-edited", Severity.MISSING, _describe_edit(edit), _advise_edit(edit, " "))
 
 
 def _list_unapplied(data: Path, file: Path) -> list[settings_file.Change]:

@@ -175,7 +175,7 @@ def test_an_edit_of_a_generated_file_is_saved_aside_and_named_until_the_settings
     assert "200000" in file.with_suffix(".toml.edited-1").read_text()
     assert apply_settings(root, "cores = 3") == 0
     assert "most_keys = 200000" in capsys.readouterr().err
-    assert list_problems(root)["generated-file-edited"].endswith("[overrides.cryptography] most_keys = 200000")
+    assert "[overrides.cryptography] most_keys = 200000 and then" in list_problems(root)["generated-file-edited"]
     assert apply_settings(root, "[overrides.cryptography]\nmost_keys = 200000") == 0
     assert not list_problems(root)
 
