@@ -54,7 +54,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The database has gone back in time and lacks {{ $value }} changes. Affected keys and most changes are refused.
-          next_step: Run "keystead repository losses", then "keystead repository recover" (docs/how-to/recover-lost-changes.md).
+          next_step: Run "keystead repository losses", then "keystead repository recover" (docs/how-to/disaster-recovery.md#recover-the-changes).
           runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadKeyRolledBack
@@ -62,7 +62,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The rows of a key were replaced by older ones or deleted, so the key is refused.
-          next_step: Run "keystead repository losses" (docs/how-to/recover-lost-changes.md).
+          next_step: Run "keystead repository losses" (docs/how-to/disaster-recovery.md#recover-the-changes).
           runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadKeysHeld
@@ -96,7 +96,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} cannot update its copy of the change journal, so it may not notice lost changes.'
-          next_step: Look for journal_not_copied or keys_not_compared in the coordinator's log (docs/how-to/recover-lost-changes.md).
+          next_step: Look for journal_not_copied or keys_not_compared in the coordinator's log (docs/how-to/disaster-recovery.md#recover-the-changes).
           runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadNoPrimary
@@ -300,7 +300,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The backup target of {{ $labels.instance }} lacks the changes of the last {{ $value | humanizeDuration }}.
-          next_step: Check the target, and look for continuous_backup_failed in the coordinator's log (docs/how-to/continuous-backup.md).
+          next_step: Check the target, and look for continuous_backup_failed in the coordinator's log (docs/reference/backups.md#targets).
           runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadContinuousBackupNeedsFullBackup
@@ -309,7 +309,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The newest changes in the backup target of {{ $labels.instance }} cannot be applied to its last full backup.
-          next_step: Run the backup command that "keystead status" prints on that host (docs/how-to/continuous-backup.md).
+          next_step: Run the backup command that "keystead status" prints on that host (docs/reference/backups.md#targets).
           runbook: docs/how-to/troubleshooting.md#backups-and-maintenance
 
       - alert: KeysteadHostRolledBack
@@ -317,7 +317,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has older users, domain documents or backup settings than its backup target. Revoked access keys may work.'
-          next_step: Run "keystead status" on that host, and follow its advice (docs/how-to/continuous-backup.md).
+          next_step: Run "keystead status" on that host, and follow its advice (docs/reference/backups.md#targets).
           runbook: docs/how-to/troubleshooting.md#data-is-missing-or-outdated
 
       - alert: KeysteadAuditDiskFull

@@ -100,7 +100,7 @@ def test_lost_changes_a_lost_volume_and_lost_root_secrets_are_recovered(cluster:
     database.query("DROP DATABASE keystead WITH (FORCE)")
     database.query(f"ALTER DATABASE {snapshot} RENAME TO keystead")
     retry_slowly(lambda: cluster.type(f"({STATUS_COMMAND} || true) | grep 'gone back in time'"))
-    follow_procedure(cluster, read_commands("On Kubernetes", "recover-lost-changes.md"))
+    follow_procedure(cluster, read_commands("Recover lost changes"))
 
     follow_procedure(cluster, read_commands("Replace a lost volume"))
 

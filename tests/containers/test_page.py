@@ -99,7 +99,9 @@ def test_a_service_is_initialized_used_and_restored(engine: Engine) -> None:
     assert "proved" in set_up_backups(engine)
     assert "its clock is confirmed" in engine.type(CD_COMMAND, "exec 2>&1", *read_commands("Restore a backup"))
     lose_new_key(engine)
-    assert "no changes are missing" in type_section(engine, "recover-lost-changes.md", "With Compose")
+    *recovering, _check = pages.read_commands("disaster-recovery.md", "Recover the changes")
+    deleting = pages.find_inline_code("disaster-recovery.md", "Recover the changes", "docker compose")
+    assert "no changes are missing" in engine.type(CD_COMMAND, *recovering, deleting)
     assert decrypt(engine) == old
 
     engine.type(CD_COMMAND, f"echo {PASSPHRASE} > passphrase", "cp operator/operator_key .")

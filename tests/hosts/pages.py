@@ -88,6 +88,11 @@ def agree_to_finish(command: str) -> str:
     return f"({command} --take-over || test $? = 6)" if "restore --finish" in command else command
 
 
+def read_backup_setup() -> str:
+    """Return the command that sets up automatic backups to a directory."""
+    return read_listings("back-up-and-restore.md", "Set up", "console")[0].splitlines()[0].removeprefix("$ ")
+
+
 def read_restore_script() -> str:
     """Return the commands that restore a production host from a directory, with the option that agrees for scripts."""
     heading = "Restore a production host"

@@ -61,7 +61,7 @@ def test_interrupted_commands_resume_and_a_replacement_takes_the_lost_name(site:
 
     site.network.unplug(first.name)
     first.lose_power()
-    removing, replacing = pages.find_commands("lost-hosts.md", "Replace a lost host", "host remove", "host add")
+    removing, replacing = pages.find_commands("disaster-recovery.md", "Replace a lost host", "host remove", "host add")
     replacing = f"{replacing.replace('host-d', 'host-a')} --yes {_JOIN_OPTIONS}"
     replacement = create_host(site, "host-a")
     laptop.run("rm .ssh/known_hosts")

@@ -18,7 +18,7 @@ from tests.hosts.replacement import replace_lost_host
 from tests.hosts.site import CLIENT_ADDRESS, Ciphertext, Site
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1_200)]
-PAGE = "continuous-backup.md"
+PAGE = "docs/reference/backups.md"
 DATA_OPTION = "--data /var/lib/keystead"
 
 
@@ -39,7 +39,7 @@ def create_user_and_wait_for_backup(host: Machine, user: str, target: str) -> No
 def test_a_lost_host_is_restored_with_its_later_changes_from_a_directory(site: Site) -> None:
     host = set_up_host(site)
     host.run("mkdir -p /mnt/backup")
-    site.type_section(host, PAGE, "Under systemd")
+    site.type_command(host, pages.read_backup_setup())
     host.lose_power()
     host.boot()
     site.wait_until_served()

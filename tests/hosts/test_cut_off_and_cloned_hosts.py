@@ -142,7 +142,7 @@ def require_no_changes_from_a_clone(site: Site, disk: Disk) -> None:
 
     # A host that only got a new ID looks the same, and takes over.
     clone.lose_power()
-    original.run("; ".join([*pages.read_commands("clone-a-host.md", "Give the clone a new machine ID"), "sync"]))
+    original.run("; ".join([*pages.read_commands("disaster-recovery.md", "Copies and clones"), "sync"]))
     original.lose_power()
     original.boot()
     wait_until_services_wait(original)

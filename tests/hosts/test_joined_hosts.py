@@ -203,7 +203,7 @@ def test_a_lost_installation_is_restored_from_the_backup_of_one_host(site: Site,
     host = site.create_machine(backed_up)
     for name, content in kept.items():
         host.write(name, content, 0o600)
-    site.type_command(host, pages.read_commands("backup-files.md", "Restore")[0])
+    site.type_command(host, pages.read_commands("docs/reference/backups.md", "Extra copies")[0])
     founding = pages.read_commands(joining.PAGE, "Add a host")[0].replace("host-a", backed_up)
     assert "has no operator dee" in host.try_run(f"{founding} --operator-key dee").stdout
     site.type_command(host, founding)

@@ -28,7 +28,7 @@ def test_a_host_gets_more_cores_and_modules_and_is_restored(site: Site) -> None:
     site.type_command(host, pages.BACKUP_COMMAND)
 
     host = replace_lost_host(site, host, *pages.BACKUP_FILES)
-    restoring, starting = pages.read_commands("backup-files.md", "Restore")
+    restoring, starting = pages.read_commands("docs/reference/backups.md", "Extra copies")
     assert find_printed_command(site.type_command(host, restoring), "keystead init") == starting
     site.type_command(host, starting)
     site.add_serving_host(host)
@@ -63,7 +63,7 @@ def test_a_recovery_member_brings_back_a_host_whose_root_secrets_are_lost(site: 
     host = set_up_host(site)
     old = Ciphertext(site)
     preparing = "\n".join(command for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"))
-    site.type_command(host, substitute(preparing, {".venv/bin/": "", "keystead-data/operator/": ""}))
+    site.type_command(host, substitute(preparing, {"keystead-data/operator/": ""}))
     site.type_command(
         host, "mkdir -p /mnt/backup && keystead backup setup --to /mnt/backup --recovery-key recovery.key"
     )

@@ -376,7 +376,7 @@ def test_only_hosts_of_the_domain_can_access_the_database(site: Site) -> None:
     left, lost = (wait_for_healthy_cluster(site)[standing] for standing in ("synchronous", "primary"))
     retry_until_success(lambda: site.create_client().create_alias(AliasName="alias/last", TargetKeyId=key))
     take_host_down(site, lost)
-    site.type_command(left, *pages.find_commands("lost-hosts.md", "Go on with one host", "alone"))
+    site.type_command(left, *pages.find_commands("disaster-recovery.md", "Go on with one host", "alone"))
     client = site.create_client(left.name, retries=SINGLE_ATTEMPT_RETRIES)
     wait_until(lambda: get_outcome(client.update_key_description, KeyId=key, Description="alone") == "served")
     assert client.decrypt(CiphertextBlob=sealed, KeyId="alias/last")["Plaintext"] == b"old"
@@ -405,7 +405,7 @@ def test_a_host_that_is_cut_off_stops_using_keys_and_a_backup_restores_all(site:
     new = own_database.create_machine(site, first.name)
     for name, content in kept.items():
         new.write(name, content, 0o600)
-    site.type_command(new, pages.read_commands("backup-files.md", "Restore")[0])
+    site.type_command(new, pages.read_commands("docs/reference/backups.md", "Extra copies")[0])
     founding = pages.read_commands(PAGE, "Set it up")[1]
     site.type_command(new, pages.substitute(founding, {" --operator-key ben --operator-key cy": ""}))
     site.add_serving_host(new)
@@ -421,7 +421,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     servers = wait_for_healthy_cluster(site)
     primary, lagging = servers["primary"], servers["standby"]
     lagging.run("mkdir -p /mnt/backup")
-    site.type_section(lagging, "continuous-backup.md", "Under systemd")
+    site.type_command(lagging, pages.read_backup_setup())
     old, client = Ciphertext(site), site.create_client(primary.name)
     disabled = client.create_key()["KeyMetadata"]["KeyId"]
     wait_until(
@@ -437,7 +437,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     for host in (primary, servers["synchronous"]):  # the evidence outlasts every service
         host.run("systemctl restart keystead-coordinator")
         joining.wait_for_status(host, "4, 4 of them live")
-    (forcing,) = pages.find_commands("lost-hosts.md", "Go on with one host", "failover")
+    (forcing,) = pages.find_commands("disaster-recovery.md", "Go on with one host", "failover")
     site.type_command(lagging, pages.substitute(forcing, {"host-c": lagging.name}))
     lagging.network.stop_dropping()
     for host in hosts:
@@ -450,7 +450,7 @@ def test_a_rollback_is_repaired_two_lost_hosts_leave_and_a_continuous_backup_res
     assert wait_for_healthy_cluster(site)["primary"] is lagging
     assert list_former_data(primary)
     assert list_former_data(servers["synchronous"])
-    showing, recovering, *_ = pages.read_commands("recover-lost-changes.md", "Recover the changes")
+    showing, recovering, *_ = pages.read_commands("disaster-recovery.md", "Recover the changes")
     assert lost in site.type_command(first, f"{showing} {DATA_OPTION}")
     site.type_command(first, f"{recovering} {DATA_OPTION}")
     for host in hosts:
@@ -488,8 +488,8 @@ def remove_all_other_hosts(site: Site, survivor: Machine) -> None:
     others = [host for host in site.hosts.values() if host is not survivor]
     for host in others:
         take_host_down(site, site.hosts.pop(host.name))
-    site.type_command(survivor, *pages.find_commands("lost-hosts.md", "Go on with one host", "alone"))
-    (removing,) = pages.find_commands("lost-hosts.md", "Go on with one host", "remove-host")
+    site.type_command(survivor, *pages.find_commands("disaster-recovery.md", "Go on with one host", "alone"))
+    (removing,) = pages.find_commands("disaster-recovery.md", "Go on with one host", "remove-host")
     wait_until(
         lambda: get_outcome(site.create_client(survivor.name, retries=SINGLE_ATTEMPT_RETRIES).create_key) == "served"
     )

@@ -72,7 +72,7 @@ def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site
 
     (removing,) = re.findall(r"on your computer: (.*\S)", asked.stdout)
     laptop.run(pages.substitute(removing, {"HOST": "host-c.example", "FILE": "operator_key --yes"}))
-    (growing,) = pages.find_commands("restore.md", "Restore several hosts", "host grow")
+    (growing,) = pages.find_commands("disaster-recovery.md", "Restore several hosts", "host grow")
     host.run(pages.substitute(growing, {"host-a": "host-b", "host-d": "host-c"}))
     added = add_host(site, host, "host-d")
     site.add_serving_host(added)
@@ -92,7 +92,7 @@ def test_a_surviving_database_is_adopted_with_a_key_that_no_backup_has(site: Sit
     unshipped = Ciphertext(site)
     site.hosts.pop(lost.name).lose_power()
 
-    restore, start = pages.read_commands("restore.md", "Restore with a surviving database")
+    restore, start = pages.read_commands("disaster-recovery.md", "Restore with a surviving database")
     assert "keys that only it has: 1" in site.type_command(host, restore)
     assert "the restore is finished" in site.type_command(host, f"{start} 2>&1")
     site.add_serving_host(host)

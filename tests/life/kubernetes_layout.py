@@ -133,6 +133,7 @@ class KubernetesLayout:
         self._cluster.type("kubectl delete namespace kms")
 
     def _restore(self, heading: str) -> None:
-        restore, *others = read_commands(heading)
+        restore = read_commands(heading)[0]
+        _, *others = read_commands("Restore")
         finish, confirm = pages.find_commands(pages.KUBERNETES, "Finish the restore", "--finish", "confirm-clock")
         self._cluster.type(restore, _CREATE_ARCHIVE_SECRET, *others, pages.agree_to_finish(finish), f"{confirm} --yes")

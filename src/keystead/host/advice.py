@@ -19,7 +19,7 @@ from keystead.host.commands.table import find_command, find_command_or_group
 from keystead.host.defaults import DEFAULT_DATA_DIRECTORY
 from keystead.host.layout import KubernetesLayout, Layout, UpLayout
 
-LOST_HOSTS_DOCS_PATH: Final = "docs/how-to/lost-hosts.md"
+LOST_HOSTS_DOCS_PATH: Final = "docs/how-to/disaster-recovery.md"
 SHARING_WITHOUT_SSH: Final = "without SSH, see docs/how-to/join-hosts.md#share-the-settings"
 
 _COMMAND_WITH_LEADING_OPTIONS: Final = ("domain", "request")

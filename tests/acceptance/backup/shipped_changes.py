@@ -17,7 +17,7 @@ from tests.acceptance.faults.chaos import kill_process_tree
 from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_until
 from tests.acceptance.service import Service, run_keystead_command
 
-PAGE = "continuous-backup.md"
+PAGE = "docs/reference/backups.md"
 
 
 def run(*arguments: object) -> str:

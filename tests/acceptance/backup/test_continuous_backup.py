@@ -25,20 +25,21 @@ from tests.acceptance.guides.transcripts import (
 from tests.acceptance.service import read_status_json, running_keystead
 from tests.backup_files import start_continuous_backup
 from tests.forking.programs import allow_forked_services
+from tests.hosts import pages
 
 pytestmark = [pytest.mark.real_processes, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def test_the_page_restores_a_key_and_a_user_from_after_the_full_backup(tmp_path: Path) -> None:
-    data, transcript = tmp_path / "keystead-data", read_transcript_steps(f"docs/how-to/{PAGE}")
-    first_restore = next(index for index, (command, _) in enumerate(transcript) if "restore" in command)
-    with start_as_declared(f"docs/how-to/{PAGE}", tmp_path) as service:
-        run_transcript(transcript[:first_restore], tmp_path)
+    data = tmp_path / "keystead-data"
+    (restoring,) = pages.find_commands("disaster-recovery.md", "Restore a data directory", "--from")
+    with start_as_declared(PAGE, tmp_path) as service:
+        run_in_one_shell(["mkdir backups && keystead backup setup --to backups --recovery-key recovery.key"], tmp_path)
         ciphertext, alice = create_ciphertext(service), create_access_key(data, "alice")
         wait_until_shipped(data)
         assert read_status_json(data)["problems"] == []
         destroy(service)
-    printed = run_transcript(transcript[first_restore:], tmp_path)
+    printed = run_transcript([(restoring, []), *read_transcript_steps(PAGE, only="Up to a point in time")], tmp_path)
     assert [line.partition(" 20")[0] for line in printed[0][:3]] == [
         "backup of",
         "keys up to",

@@ -47,7 +47,6 @@ KEY_PAGES = (
     "docs/how-to/shred-a-key.md",
     "docs/how-to/suspend-a-key.md",
     "docs/how-to/audit-trail.md",
-    "docs/how-to/backup-files.md",
     "docs/how-to/assume-a-role.md",
     "docs/how-to/aws-iam.md",
 )
@@ -68,10 +67,9 @@ SOAK_PAGES = ("docs/how-to/audit-trail.md", "docs/how-to/users-and-roles.md")
 """The slowest pages. Other acceptance tests also verify audit trails and manage users."""
 ERASURE_HEADING = "Get a receipt"
 """This section drops a domain key, so it cannot share an installation."""
-DOUBTFUL_BACKUP_HEADING = "Before you delete a backup"
+BACKUP_REFERENCE = "docs/reference/backups.md"
 SEPARATELY_TESTED_PAGES = (
     "docs/how-to/back-up-and-restore.md",
-    "docs/how-to/continuous-backup.md",
     "docs/how-to/key-per-tenant.md",
     "docs/how-to/kmip.md",
     "docs/how-to/prove-an-erasure.md",
@@ -240,23 +238,29 @@ def test_transcripts_about_the_service_print_what_they_show(document: str, folde
         run_transcript(read_transcript_steps(document), folder)
 
 
-def read_backup_steps(target: Path, **headings: str) -> list[tuple[str, list[str]]]:
-    """Return the transcripts of the guide to backups, for another target."""
-    steps = read_transcript_steps("docs/how-to/back-up-and-restore.md", **headings)
+def read_backup_steps(page: str, target: Path, **headings: str) -> list[tuple[str, list[str]]]:
+    """Return the transcripts of a page about backups, for another target."""
+    steps = read_transcript_steps(page, **headings)
     relocate = methodcaller("replace", "/mnt/backup", str(target))
     return [(relocate(command), list(map(relocate, shown))) for command, shown in steps]
 
 
 def test_the_guide_to_backups_ends_with_a_passing_check(folder: Path, other_disk: Path) -> None:
-    with start_as_declared("docs/how-to/back-up-and-restore.md", folder):
-        run_transcript(read_backup_steps(other_disk, without=DOUBTFUL_BACKUP_HEADING), folder)
+    page = "docs/how-to/back-up-and-restore.md"
+    with start_as_declared(page, folder):
+        run_transcript(read_backup_steps(page, other_disk), folder)
+
+
+@pytest.mark.xdist_group("pages")
+def test_an_extra_copy_is_written_and_restored(get_shared_installation: Callable[[str], Service], folder: Path) -> None:
+    (folder / "keystead-data").symlink_to(get_shared_installation(BACKUP_REFERENCE).data)
+    run_transcript(read_transcript_steps(BACKUP_REFERENCE, only="Extra copies"), folder)
 
 
 @pytest.mark.parametrize("has_own_key", [True, False])
 def test_the_check_before_a_deletion_names_a_key_that_only_that_backup_has(folder: Path, *, has_own_key: bool) -> None:
     """The doubtful file is from a copy of the installation that has gone its own way."""
-    page = "docs/how-to/back-up-and-restore.md"
-    with start_as_declared(page, folder):
+    with start_as_declared(BACKUP_REFERENCE, folder):
         setup = "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key"
         copying = "keystead restore --from backups --recovery-key recovery.key --data copy"
         run_in_one_shell(["keystead key create shared", setup, copying, "keystead key create later"], folder)
@@ -264,7 +268,7 @@ def test_the_check_before_a_deletion_names_a_key_that_only_that_backup_has(folde
         creating = ["keystead key create own --data copy"] if has_own_key else []
         setup = "mkdir other && keystead backup setup --to other --recovery-key recovery.key --data copy"
         run_in_one_shell([*creating, setup, "cp $(ls other/*/full-*.age | tail -n 1) doubtful.age"], folder)
-    steps = read_backup_steps(Path("backups"), only=DOUBTFUL_BACKUP_HEADING)
+    steps = read_backup_steps(BACKUP_REFERENCE, Path("backups"), only="Before you delete a backup")
     if has_own_key:
         run_transcript(steps, folder)
     else:

@@ -21,7 +21,7 @@ from tests.release_files import find_last_release_file, unpack_program
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600), only_sqlite("the procedures replace the database file")]
 LAST_RELEASE = find_last_release_file("*/program.tar.xz")
-LOST_CHANGES_PAGE = "recover-lost-changes.md"
+LOST_CHANGES_PAGE = "disaster-recovery.md"
 SET_UP_BACKUPS = "mkdir -p backups && keystead backup setup --to backups --recovery-key recovery.key"
 DRILL = "keystead backup drill --recovery-key recovery.key"
 
@@ -115,7 +115,8 @@ def test_a_data_directory_is_restored(operator: Operator) -> None:
     operator.start()
     lose_data_directory(operator)
     (check,) = pages.find_commands("restore.md", "Finish the restore", "status")
-    printed = operator.type(*pages.read_commands("restore.md", "Restore a data directory"), f"{check} --data restored")
+    commands = pages.read_commands("disaster-recovery.md", "Restore a data directory")
+    printed = operator.type(*commands, f"{check} --data restored")
     assert "proved: " in printed
     assert "check passed" in printed
     operator.require_decrypted("restored")
@@ -125,7 +126,7 @@ def test_a_data_directory_is_restored(operator: Operator) -> None:
 def test_a_data_directory_is_recovered_with_a_renewed_recovery_member(operator: Operator) -> None:
     operator.start()
     for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md"):
-        operator.type(command.removeprefix(".venv/bin/"))
+        operator.type(command)
     lose_data_directory(operator)
     commands = pages.read_commands("disaster-recovery.md", "Recover a data directory")
     printed = operator.type(*(f"{command} 2>&1" if "recovery finish" in command else command for command in commands))
@@ -139,7 +140,7 @@ def test_a_medium_recovers_the_keys_after_a_rehearsal_with_the_last_release(oper
     operator.install_last_release()
     operator.start()
     for command, _ in read_transcript_steps("docs/how-to/disaster-recovery.md")[:3]:
-        operator.type(command.removeprefix(".venv/bin/"))
+        operator.type(command)
     lose_data_directory(operator)
     commands = pages.read_commands("disaster-recovery.md", "Recover a data directory")
     last = next(index for index, command in enumerate(commands) if "recovery finish" in command)
@@ -252,4 +253,8 @@ def test_the_transcripts_of_a_restore_and_of_its_refusal_print_what_they_show(op
     shutil.copytree(operator.folder / "backups", operator.folder / "damaged")
     lost = max(newest_segments[1]).relative_to(operator.folder / "backups")
     (operator.folder / "damaged" / lost).unlink()
-    run_transcript(read_transcript_steps("docs/how-to/restore.md"), operator.folder)
+    (restoring,) = pages.find_commands("restore.md", "Restore a production host", "/mnt/backup")
+    restoring = pages.substitute(restoring, {"/mnt/backup": "backups", "/var/lib/keystead/incoming": "restored"})
+    report, _ = pages.read_listings("restore.md", "Restore a production host", "text")
+    steps = [(restoring, report.splitlines()), *read_transcript_steps("docs/how-to/restore.md")]
+    run_transcript(steps, operator.folder)

@@ -32,18 +32,15 @@ const SYNONYMS = {
 };
 /** Queries that lead to a page in docs, although other pages use these words more, or in another sense. */
 const KEYWORDS = {
-    "explanation/choose-a-backup": "which backup, backup types, backup strategy",
     "how-to/audit-trail": "compliance, splunk, syslog",
-    "how-to/back-up-and-restore": "snapshot, export keys",
+    "how-to/back-up-and-restore": "snapshot, export keys, which backup, backup types, backup strategy",
     "how-to/clients": "golang, python, java, javascript, nodejs, dotnet, library, integration",
-    "how-to/continuous-backup": "pitr, rpo, incremental",
     "how-to/development-and-ci": "mock, emulator, testing, local",
-    "how-to/disaster-recovery": "dr",
+    "how-to/disaster-recovery": "dr, server died, dead server, dead host, host down, host failure, outage",
     "how-to/give-access": "permissions, api key, acl, access control, authorization, least privilege, multi tenant",
     "how-to/health-and-metrics": "healthcheck, observability, dashboard, liveness",
     "how-to/install": "air gapped, airgap, offline, download, setup",
     "how-to/join-hosts": "cluster, scale out, scaling, replication, multi node",
-    "how-to/lost-hosts": "server died, dead server, dead host, host down, host failure, outage",
     "how-to/operators-and-quorums": "four eyes, dual control, two person, approval",
     "how-to/production": "hardening, deploy, deployment, best practices, checklist",
     "how-to/sign-files": "code signing, signature",
@@ -55,6 +52,7 @@ const KEYWORDS = {
     "how-to/users-and-roles": "permissions, rbac, access control, authentication",
     "how-to/who-used-a-key": "cloudtrail, key usage",
     "how-to/wrong-clock": "ntp, time sync, clock skew",
+    "reference/backups": "pitr, rpo, incremental",
     "reference/command-line": "env vars, environment variables, flags",
     "reference/configuration": "settings",
     "reference/operations": "api, api reference, rest api",

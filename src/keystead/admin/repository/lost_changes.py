@@ -51,7 +51,7 @@ from keystead.primitives import presence
 from keystead.primitives.digest import sha256
 from keystead.transport import unix
 
-LOST_CHANGES_DOCS_PATH: Final = "docs/how-to/recover-lost-changes.md"
+LOST_CHANGES_DOCS_PATH: Final = "docs/how-to/disaster-recovery.md#recover-the-changes"
 _KEYS_PER_AUDIT_EVENT: Final = 1000
 _SUBJECT: Final = "lost changes"
 _REPORTED_LOSSES: Final = "the losses that coordinators have reported"

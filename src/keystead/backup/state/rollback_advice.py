@@ -45,7 +45,7 @@ def _advise_restoring_users(data: Path) -> str:
     except OSError:
         return "run this command as root to see how to restore them"
     if restore is None:
-        return "restore the state before the rollback (docs/how-to/continuous-backup.md#after-a-rollback)"
+        return "restore the state before the rollback (docs/how-to/disaster-recovery.md#after-a-rollback)"
     return f"keep this data, and restore the state before the rollback {restore}"
 
 

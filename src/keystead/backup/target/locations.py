@@ -12,7 +12,7 @@ from keystead.errors import PeerUnavailable, UsageError
 if TYPE_CHECKING:
     from keystead.backup.target.s3 import BucketTarget
 
-CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
+CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/reference/backups.md#to-an-s3-bucket"
 _DEFAULT_MAX_S3_ATTEMPTS: Final = 2
 """Few, so that a failure is reported soon. The coordinator tries again in its next round."""
 

@@ -40,7 +40,9 @@ DOMAIN_CHANGES_ALLOWED_AFTER_DATA_LOSS: Final = (
     change_request.ReinstateDomainKey,
 )
 """Changes of the domain that take access away, or that a recovery may need."""
-LOST_CHANGES_ADVICE: Final = "run `keystead repository losses`, and see docs/how-to/recover-lost-changes.md"
+LOST_CHANGES_ADVICE: Final = (
+    "run `keystead repository losses`, and see docs/how-to/disaster-recovery.md#recover-the-changes"
+)
 
 
 class ThrottledLog(Protocol):

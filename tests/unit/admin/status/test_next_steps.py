@@ -185,7 +185,7 @@ def test_a_removal_is_not_advised_without_the_database(component: str) -> None:
     components, domain = HEALTHY_FRONT_END | {component: False}, make_domain_status(make_module_status())
     _, problem = find_problems(components, domain, DATA, ["host-b"])
     assert "--lost" not in problem.next_step
-    assert "lost-hosts.md" in problem.next_step
+    assert "disaster-recovery.md" in problem.next_step
 
 
 @pytest.mark.parametrize("hosts", [[], ["host-b"]])

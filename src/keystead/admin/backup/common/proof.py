@@ -125,7 +125,8 @@ def fail_if_incomplete(result: ProofResult, database: Path) -> ProofResult:
         return result
     problem = f"{len(blocked)} of its keys are missing or rolled back, such as {', '.join(blocked[:_MAX_NAMED_KEYS])}"
     if has_lost_changes:
-        problem = "the database has gone back in time, and lacks changes (docs/how-to/recover-lost-changes.md)"
+        guide = "docs/how-to/disaster-recovery.md#recover-the-changes"
+        problem = f"the database has gone back in time, and lacks changes ({guide})"
     return msgspec.structs.replace(result, proof=Proof.FAILED, problem=problem)
 
 

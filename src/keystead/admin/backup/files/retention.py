@@ -224,7 +224,7 @@ def apply_retention(files: BackupFiles, new: BackupSecrets, state: DomainState, 
         )
         step = (
             "--keep never deletes them, because they may have the only copy of a key: "
-            "see docs/how-to/backup-files.md#files-that-stay"
+            "see docs/reference/backups.md#backups-that-only-you-can-delete"
         )
         builder.add_remarks([Remark(what, [step])])
     if plan.foreign:

@@ -138,7 +138,7 @@ def read_segments(
     """Yield each journal entry of a stream with its segment's number; raises OSError, PeerUnavailable."""
     numbers = store.list_numbers(0)
     segments = show_progress(
-        store.read_each(numbers), dialog, lambda done: f"compared {done} of {len(numbers)} segments"
+        store.read_each(numbers), dialog, lambda done: f"compared {done} of {len(numbers)} files of changes"
     )
     for stored, number in zip(segments, numbers, strict=True):
         if stored is None:

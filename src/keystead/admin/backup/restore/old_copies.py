@@ -48,7 +48,7 @@ _NOT_OPENED: Final = "no recovery key that was given opens it; name the key of i
 
 _CHANGES_NOT_FOUND: Final = (
     "it is from before a restore, and may have the only key to later changes in another target; "
-    "check it as in docs/how-to/back-up-and-restore.md#before-you-delete-a-backup, and delete it yourself"
+    "check it as in docs/reference/backups.md#before-you-delete-a-backup, and delete it yourself"
 )
 
 

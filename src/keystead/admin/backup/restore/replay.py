@@ -65,7 +65,7 @@ from keystead.primitives.digest import sha256
 _SELECT_ENCRYPTED_STORES_SQL: Final = "SELECT name, content FROM registers"
 _UPDATE_ENCRYPTED_STORE_SQL: Final = "UPDATE registers SET generation = ?, content = ? WHERE name = ?"
 _DIVERGED_HISTORY_REASON: Final = (
-    "the later segments do not continue this full backup, because of a rollback or a long outage of the target; "
+    "the later changes do not continue this full backup, because of a rollback or a long outage of the target; "
     "they need a newer full backup"
 )
 
@@ -232,7 +232,7 @@ async def _replay_backup_segments(
                 if until is not None:
                     replay.review_clock(store.read_each(chain_numbers), until)
                 counted = show_progress(
-                    chain_numbers, dialog, partial("applied {1} of {0} segments".format, len(chain_numbers))
+                    chain_numbers, dialog, partial("applied {1} of {0} files of changes".format, len(chain_numbers))
                 )
                 is_reached = await replay.apply_chain(_read_segment_chain(store, counted, previous), until)
                 is_complete = is_reached or (is_newest and replay.is_connected)

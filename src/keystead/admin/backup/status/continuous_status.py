@@ -22,7 +22,7 @@ from keystead.host.service_names import COORDINATOR_SERVICE
 from keystead.output.formatting import format_command, format_elapsed
 from keystead.primitives import presence
 
-_CONTINUOUS_BACKUP_DOCS_PATH: Final = "docs/how-to/continuous-backup.md"
+_ROLLBACK_DOCS_PATH: Final = "docs/how-to/disaster-recovery.md#after-a-rollback"
 
 
 class ContinuousBackupReport(msgspec.Struct, frozen=True):
@@ -92,7 +92,7 @@ def find_continuous_backup_problems(
             Severity.PROBLEM,
             "this host has gone back in time: the backup target has newer users, key stores or domain documents. "
             "The host takes the newer users itself if it can read them",
-            f"restore them ({_CONTINUOUS_BACKUP_DOCS_PATH}), or repeat the other changes and run {full_backup}",
+            f"restore them ({_ROLLBACK_DOCS_PATH}), or repeat the other changes and run {full_backup}",
         )
     elif report.needs_full_backup:
         what = "the continuous backup cannot be restored up to now without a new full backup"
@@ -107,13 +107,13 @@ def _suggest_step_for_copy(data: Path) -> str:
     return (
         f"in a test copy: {format_command('backup', 'continuous', '--off', data=data)}; "
         f"after a move: {format_setup_command(data)}; "
-        f"if this is an older snapshot, restore a backup instead ({_CONTINUOUS_BACKUP_DOCS_PATH})"
+        f"if this is an older snapshot, restore a backup instead (docs/how-to/restore.md)"
     )
 
 
 def _describe_failure(failure: Failure, lag: str, data: Path) -> Iterator[Finding]:
     what = f"the continuous backup is failing: the target lacks the changes of the last {lag}"
-    step = f"{_suggest_repair(failure.code, data)} ({_CONTINUOUS_BACKUP_DOCS_PATH})"
+    step = f"{_suggest_repair(failure.code, data)} (docs/reference/backups.md#targets)"
     if failure.code is FailureCode.TARGET_MISSING:
         cause = f"the backup target is missing, or has lost its files: {failure.text}"
         yield Finding("backup-target-missing", Severity.PROBLEM, cause, step)

@@ -71,7 +71,7 @@ def explain_release(kept: KeptBackup, facts: DrillFacts, state: DomainState, dat
     removed = " and ".join(key for key in kept.recipients if key not in facts.recipients)
     reminder = f" (until then, keep the removed recovery key {removed})" if removed and facts.recipients else ""
     if not kept.awaited:
-        return f"a newer one has a way back{reminder}", "see docs/reference/backups.md#ways-back"
+        return f"a newer one can be opened{reminder}", "see docs/reference/backups.md#ways-back"
     members = [member for member in state.members if member.id.hex() in kept.awaited]
     if members and ROOT_SECRETS not in kept.awaited:
         kind = WayKind.RECOVERY_MEMBER if members[0].role is MemberRole.RECOVERY else WayKind.HSM

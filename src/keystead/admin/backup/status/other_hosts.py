@@ -10,7 +10,7 @@ from keystead.admin.common.finding import Finding, Severity
 from keystead.backup.state.full_files import TargetReport
 from keystead.core.backup.stream_reports import StreamReport, find_unprotected_hosts, is_stored_elsewhere
 
-_ADVICE: Final = "see docs/how-to/continuous-backup.md#several-hosts"
+_ADVICE: Final = "see docs/reference/backups.md#several-hosts"
 NO_BACKUPS_WARNING: Final = Finding(
     "host-without-backups", Severity.WARNING, "this host can change keys, but takes no backups", _ADVICE
 )

@@ -42,7 +42,8 @@ _DIVERGENCES: Final = {
 }
 _SETTLING_STEP: Final = (
     "stop one of the two for good, move its directory out of the target, and take a backup on the other. To bring its "
-    "keys across, restore it elsewhere and re-encrypt their data: see docs/how-to/restore.md#settle-two-histories"
+    "keys across, restore it elsewhere and re-encrypt their data: "
+    "see docs/how-to/disaster-recovery.md#settle-two-histories"
 )
 
 
@@ -64,7 +65,9 @@ def find_rivals(data: Path) -> Iterator[Finding]:
             what = f"{_DIVERGENCES[relation]}: {risk}"
             yield Finding("backup-histories-diverged", Severity.PROBLEM, what, _SETTLING_STEP)
         elif relation is Relation.UNRELATED and directory.last_segment > policy.harmless_streams.get(stream_id, -1):
-            what = f"the backup target has another history of this domain, as after a revert to a snapshot: {risk}"
+            what = (
+                f"the backup target has backups of another copy of this domain, as after a revert to a snapshot: {risk}"
+            )
             step = f"a drill ends this warning if it prefers this host. Otherwise {_SETTLING_STEP}"
             yield Finding("backup-other-history", Severity.WARNING, what, step, separator="; ")
         elif relation is Relation.UNKNOWN and stream_id not in policy.harmless_streams:
@@ -142,7 +145,7 @@ def find_target_findings(data: Path) -> Iterator[Finding]:
     yield from rivals
     for stream_id, relation in report.comparison.relations.items():
         if relation is Relation.UNRELATED and not rivals:
-            what = f"{report.target}/{stream_id} is another history of this domain, and never expires"
+            what = f"{report.target}/{stream_id} has backups of another copy of this domain, which never expire"
             step = "a drill has preferred this host to it. Delete it once you no longer need it"
             yield Finding("backup-history-obsolete", Severity.NOTE, what, step, separator="; ")
     if unrecorded := report.comparison.list_files(Verdict.UNRECORDED):
@@ -152,7 +155,7 @@ def find_target_findings(data: Path) -> Iterator[Finding]:
     problems = list(find_listing_problems(data))
     yield from problems
     if not problems and (doubts := list_doubts(report)):
-        what = f"another history in {report.target} could go unnoticed: {doubts[0]}"
+        what = f"backups of another copy in {report.target} could go unnoticed: {doubts[0]}"
         step = "let the coordinator list and read the whole target, or rely on drills"
         yield Finding("backup-target-not-compared", Severity.NOTE, what, step, separator="; ")
 

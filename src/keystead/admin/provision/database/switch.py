@@ -57,7 +57,7 @@ class DatabaseSwitch:
     def require_old_database(self) -> None:
         """Raise ForbiddenError or RepositoryUnavailable unless the SQLite file has a repository."""
         safe_paths.require_trusted_link(self._source)
-        advice = "restore a backup: see docs/how-to/back-up-and-restore.md"
+        advice = "restore a backup: see docs/how-to/restore.md"
         if not presence.exists(self._source):
             raise ForbiddenError(f"{self._source} is missing", advice)
         with sqlite.open_read_only(self._source) as connection:

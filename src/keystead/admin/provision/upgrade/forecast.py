@@ -99,7 +99,7 @@ def forecast_backups(facts: UpgradeFacts, setup_command: str) -> Iterator[Upgrad
             "a job without --encrypt-with goes on in this version, but only the recovery key opens its files, "
             "and their names end in .age instead of .backup"
         )
-        step = "adapt whatever copies, deletes or restores those files, as in docs/how-to/backup-files.md"
+        step = "adapt whatever copies, deletes or restores those files, as in docs/reference/backups.md#extra-copies"
         yield UpgradeFinding("backup-job-changes", what, step)
     if facts.has_automatic_backups:
         return

@@ -58,7 +58,7 @@ def _build_missing_file_error() -> OperatorError:
     return OperatorError(
         f"{FILE_NAME} is missing, although this module has had a root secret, which stays untouched",
         "put the file back, or restore a backup. If another module has the keys, you can instead add a new module, "
-        "which gets its own root secret: see docs/how-to/restore.md#if-modulesealed-is-missing",
+        "which gets its own root secret: see docs/how-to/restore.md#if-a-root-secret-is-missing",
     )
 
 
@@ -103,7 +103,7 @@ class EncryptedStateFile:
                 "the module's state file exists, but the root secret that decrypts it is missing",
                 "keep the module's directory, which may have the only copy of the domain keys. Put back the root "
                 "secret that it had when this file was written, or restore a backup that has root secrets. "
-                'See "If a root secret is missing" in docs/how-to/back-up-and-restore.md',
+                "See docs/how-to/restore.md#if-a-root-secret-is-missing",
             )
         self._root = root
         self._stale = list(secrets)
