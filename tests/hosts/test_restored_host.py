@@ -46,7 +46,7 @@ def test_a_joined_host_is_restored_without_its_shares_and_grows_again(site: Site
     second = add_host(site, first, "host-b")
     assert "differ" not in first.try_run("keystead status").stdout
     second.apply("most_keys = 77")
-    assert "most_keys in cryptography.toml" in first.try_run("keystead status --check").stdout
+    assert "most_keys of the cryptography service" in first.try_run("keystead status --check").stdout
     trusted = first.read("/etc/keystead/trust.pem")
     (stream,) = set(first.run("ls /mnt/backup").split()) - {first_stream}
     for lost in (first, second):

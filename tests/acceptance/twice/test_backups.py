@@ -4,6 +4,7 @@ from functools import partial
 
 import pytest
 
+from keystead.host.config.settings_file import read_settings_file
 from tests.acceptance.service import read_status_json, run_keystead_command, running_keystead
 from tests.twice import run_twice
 
@@ -28,6 +29,11 @@ def test_a_repeated_command_takes_no_backup_unless_that_is_its_purpose(tmp_path)
         run_twice(run, "backup setup", "--to", "target")
         run_twice(run, "backup setup", "--to", "target", "--keep", 3)
         run_twice(run, "backup now")
+        file = tmp_path / "keystead-data/keystead.toml"
+        file.write_text(f"rotation_age = 2592000\n{file.read_text()}")
+        run_twice(run, "host apply")
+        assert run("restore", "--from", "target", "--recovery-key", "third.key", "--data", "restored").returncode == 0
+        assert read_settings_file(tmp_path / "restored/keystead.toml").rotation_age == 2592000
         run_twice(run, "backup keygen", "--recovery-key", "third.key", "--output", "copy.keys")
         run_twice(run, "backup", "--to", "copies", "--encrypt-with", "copy.keys")
         run_twice(run, "backup continuous", "--off")

@@ -46,6 +46,8 @@ def convert_services(settings: InstallationSettings) -> dict[SettingPath, Any]:
         values["request_quotas",] = [
             f"{name}={rate}" for name, rate in front_end.fields.get("request_quotas", {}).items()
         ]
+    if settings.certificates and settings.certificates.names:
+        values["tls_names",] = list(settings.certificates.names)
     chosen = convert_settings(shared.nest_values(shared.select_shared(values).shared))
     return shared.list_choices(chosen) | dict(_iter_overrides(settings, chosen))
 

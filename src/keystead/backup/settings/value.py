@@ -73,6 +73,10 @@ class InstallationSettings(msgspec.Struct, frozen=True, kw_only=True):
     left_out: tuple[str, ...] = ()
     """The items that an operator must bring to a new host."""
 
+    def __repr__(self) -> str:
+        """Leave out the URLs of webhooks, and all other secrets."""
+        return f"InstallationSettings(name={self.name!r})"
+
     @property
     def has_tls(self) -> bool:
         """Whether the front end has a certificate."""

@@ -11,9 +11,9 @@ from keystead.core.common_metrics import Sample
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.host import service_names as names
-from keystead.host.config.production import load_configurations
+from keystead.host.config.applied import read_record
+from keystead.host.config.production import ProductionSettings, build_configurations
 from keystead.host.config.toml_io import read_fields
-from keystead.primitives import presence
 
 _RETENTION: Final = ("audit_keep", "audit_share")
 _LISTENER: Final = ("port", "trusted_proxies")
@@ -58,12 +58,14 @@ def encode_fields(configuration: msgspec.Struct) -> dict[str, Any]:
 
 
 def summarize_settings(directory: Path) -> MonitoringReport:
-    """Return a digest of each shared setting in a configuration directory, which needs no privileges."""
-    first_module = min((file.stem for file in presence.glob(directory, "module-*.toml")), default="module-1")
+    """Return a digest of each applied setting that hosts share, which needs no privileges."""
     try:
-        configurations = select_configurations(load_configurations(directory, [first_module, *SHARED_FIELDS]))
-    except OperatorError:
-        return MonitoringReport("a configuration file cannot be read", ())
+        settings = read_record(directory, ProductionSettings)
+        configurations = select_configurations({} if settings is None else build_configurations(settings))
+    except OperatorError, OSError:
+        configurations = {}
+    if not configurations:
+        return MonitoringReport("its applied settings cannot be read", ())
     values = {}
     for service, configuration in configurations.items():
         for field, value in select_shared_fields(service, configuration).items():
@@ -94,5 +96,8 @@ def list_differences(own: MonitoringReport, other: MonitoringReport) -> list[str
             differences.append(f"the {service} service runs only {'here' if is_here else 'there'}")
     for (file, field), digest in here.items():
         if there.get((file, field), digest) != digest:
-            differences.append(f"{field} in {file}")
+            service = file.removesuffix(".toml")
+            differences.append(
+                f"{field} of the {service} service" if service in SHARED_FIELDS else f"{field} in {file}"
+            )
     return differences

@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from keystead.admin.common.differing_hosts import compare_with_hosts, describe_differences
-from keystead.host.config import other_hosts, production, shared_fields, toml_io
+from keystead.host.config import applied, other_hosts, production, shared_fields, toml_io
 from keystead.transport.monitoring import ReportSender
 from keystead.transport.unix import UnixNetwork
 
@@ -13,8 +13,7 @@ def write_configurations(root: str, **choices: object) -> Path:
     directory = Path(root, "etc/keystead")
     directory.mkdir(parents=True)
     settings = production.ProductionSettings(domain="ab", region="r", modules={"module-1": False}, **choices)
-    for name, configuration in production.build_configurations(settings).items():
-        (directory / f"{name}.toml").write_text(toml_io.dump(configuration))
+    applied.write_record(directory, settings)
     (directory / "trust.pem").write_text(root)
     return directory
 
@@ -36,11 +35,17 @@ def test_shared_settings_are_compared_and_those_of_one_host_are_not(tmp_path, mo
         finally:
             await listener.close()
 
-    expected = ["the events service runs only here", "most_keys in cryptography.toml", "certificates in trust.pem"]
+    expected = [
+        "the events service runs only here",
+        "most_keys of the cryptography service",
+        "certificates in trust.pem",
+    ]
     assert asyncio.run(compare()) == {"b": expected}
 
 
 def test_every_warning_names_the_way_without_ssh():
-    trust, other = describe_differences({"b": ["certificates in trust.pem"], "c": ["most_keys in cryptography.toml"]})
+    trust, other = describe_differences(
+        {"b": ["certificates in trust.pem"], "c": ["most_keys of the cryptography service"]}
+    )
     for warning in (trust, other):
         assert "without SSH, see docs/how-to/join-hosts.md#share-the-settings" in warning.next_step

@@ -1,107 +1,87 @@
-"""Writes the settings of an installation into the configuration and the directories of a host's services.
+"""Writes the certificates and secrets of an installation into the directories of a host's services.
 
-The settings choose no path and no field: both come from this version's tables.
+The installation chooses no path: all come from this version's tables.
 """
 
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, Final, NamedTuple
 
-import msgspec
-
-from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import apply, service_files
+from keystead.admin.provision.changes import service_files
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.settings.reading import list_operator_files
-from keystead.backup.settings.value import FILE_FIELDS, PRIVATE_KEY_FIELDS, SECRET_FILES, InstallationSettings
-from keystead.errors import OperatorError
-from keystead.host import listener
-from keystead.host.config import production
-from keystead.host.config.shared_fields import RESTORED_FIELDS, SHARED_FIELDS, encode_fields
+from keystead.backup.settings.shared import SettingPath, name_service
+from keystead.backup.settings.value import (
+    FILE_FIELDS,
+    PRIVATE_KEY_FIELDS,
+    SECRET_FILES,
+    TLS_FIELDS,
+    InstallationSettings,
+    ServiceSettings,
+)
+from keystead.host import service_names as names
+from keystead.host.config import production, shared_fields
+from keystead.host.config.production import ProductionSettings
 from keystead.host.safe_paths import read_regular_file
 from keystead.host.system import HostDisk
 from keystead.host.terminal import print_message
 from keystead.primitives import presence
 
-
-def write_settings(root: Path, settings: InstallationSettings) -> list[str]:
-    """Apply the settings to the services that the host has, and return those that must restart."""
-    current = existing_host.read_configurations(root)
-    overrides, changed = {}, set()
-    for name, configuration in current.items():
-        service = name.partition("-")[0]
-        if service not in settings.services or service not in {*SHARED_FIELDS, *RESTORED_FIELDS}:
-            continue
-        before = _read_files(root, service)
-        overrides[name] = select_fields(service, settings) | write_files(root, service, settings, configuration)
-        if service in SHARED_FIELDS and _has_chosen_port(configuration):
-            overrides[name].pop("port", None)
-        if before != _read_files(root, service):
-            changed.add(service)
-    differing = {
-        name: {field: value for field, value in fields.items() if encode_fields(current[name]).get(field) != value}
-        for name, fields in overrides.items()
-    }
-    own = existing_host.read_settings(root).overrides
-    apply.record_values(root, overrides=own | {name: own.get(name, {}) | new for name, new in differing.items() if new})
-    return [name for name in current if differing.get(name) or name.partition("-")[0] in changed]
+_SETTING_BY_FIELD: Final[dict[tuple[str, str], SettingPath]] = {
+    (names.SECURITY_MODULE, "attestation_roots"): ("attestation_roots",),
+    **{(names.FRONT_END_SERVICE, field): (field,) for field in TLS_FIELDS},
+    **{(names.IDENTITY_SERVICE, field): (f"identity_{field}",) for field in TLS_FIELDS},
+    **{(names.KMIP_SERVICE, field): ("kmip", field) for field in TLS_FIELDS},
+}
+"""The other fields of ``FILE_FIELDS`` are overrides."""
 
 
-def select_fields(service: str, settings: InstallationSettings) -> dict[str, Any]:
-    """Return the configuration fields that a service inherits."""
-    inherited, allowed = settings.services[service], {**SHARED_FIELDS, **RESTORED_FIELDS}[service]
-    fields = {name: value for name, value in inherited.fields.items() if name in allowed}
-    if inherited.listens_on:  # it must not follow the front end to a wider network
-        fields["host"] = inherited.listens_on
-    if "host" in fields and not has_address(str(fields["host"])):
-        print_message(f"warning: this host lacks the address {fields['host']}, so host in {service}.toml is 127.0.0.1")
-        fields["host"] = "127.0.0.1"
-    return fields
+class WrittenFiles(NamedTuple):
+    """The settings that name the files, and the processes that must restart to read them again."""
+
+    values: dict[SettingPath, Any]
+    changed: list[str]
 
 
-def has_address(address: str) -> bool:
-    """Return whether a service can listen on an address. An empty one, which would mean all of them, does not count."""
-    try:
-        if address not in {"", "0.0.0.0", "::"}:  # noqa: S104 - only compared
-            listener.bind_listener(address, 0).close()
-    except OperatorError:
-        return False
-    return bool(address)
-
-
-def write_files(
-    root: Path, service: str, settings: InstallationSettings, current: msgspec.Struct | None
-) -> dict[str, Any]:
-    """Write a service's files, and return the fields that name them. Files that an operator has put here stay."""
-    inherited = settings.services[service]
-    if inherited.secret and service in SECRET_FILES:
-        _write_secret(root, service, SECRET_FILES[service], inherited.secret)
-    configured = {} if current is None else list_operator_files(service, current)
-    fields: dict[str, Any] = {}
-    for field in FILE_FIELDS.get(service, ()):
-        path = _locate_copy(service, field)
-        if field not in inherited.files or configured.get(field, [str(path)]) != [str(path)]:
-            continue
-        if field in PRIVATE_KEY_FIELDS:
-            _write_secret(root, service, path, inherited.files[field])
+def write_files(root: Path, settings: InstallationSettings, current: ProductionSettings) -> WrittenFiles:
+    """Write the files of the installation's services. Files that an operator has put here stay."""
+    processes = production.build_configurations(current)
+    configurations = shared_fields.select_configurations(processes)
+    values: dict[SettingPath, Any] = {}
+    changed = set()
+    for service in filter(settings.services.__contains__, FILE_FIELDS):
+        own = list_operator_files(service, configurations[service]) if service in configurations else {}
+        copies = dict(_list_copies(service, settings.services[service], own))
+        if service == names.STORAGE_SERVICE and _shares_certificate(root, settings.services[service], current):
+            copies = {"tls_key": production.STORAGE_CERTIFICATE_KEY_FILE}
         else:
-            service_files.write_public_file(root, path, inherited.files[field])
-        fields[field] = [str(path)] if isinstance(getattr(current, field, None), list) else str(path)
-        if field == "tls_cert" and field not in configured:
+            values |= _name_copies(service, copies)
+        contents = {path: settings.services[service].files[field] for field, path in copies.items()}
+        if (secret := settings.services[service].secret) and service in SECRET_FILES:
+            contents[SECRET_FILES[service]] = secret
+        if [path for path, content in contents.items() if _write(root, service, path, content)]:
+            changed.add(service)
+        if copies.keys() >= {*TLS_FIELDS} and "tls_cert" not in own:
             print_message(
                 f"the {service} service uses a copy of your certificate, which nothing renews",
-                f"have your renewal replace {path} and {_locate_copy(service, 'tls_key')}",
+                f"have your renewal replace {copies['tls_cert']} and {copies['tls_key']}",
             )
-    pair = None if settings.certificates is None else settings.certificates.pairs.get(service)
-    if inherited.has_tls and pair is not None and not fields and getattr(current, "tls_cert", None) is None:
-        service_files.install_pair(root, service, pair)
-        return service_files.name_generated_files(service)
-    return fields
+    return WrittenFiles(values, [name for name in processes if name_service(name) in changed])
 
 
-def _has_chosen_port(configuration: msgspec.Struct) -> bool:
-    """Return whether the operator has chosen a port for this host, on which the installation's may be in use."""
-    fields = msgspec.structs.fields(configuration)
-    return any(field.name == "port" and getattr(configuration, field.name) != field.default for field in fields)
+def _shares_certificate(root: Path, inherited: ServiceSettings, current: ProductionSettings) -> bool:
+    """Whether the storage service presents the front end's copy of the operator's certificate, with no override."""
+    copy = _locate_copy(names.FRONT_END_SERVICE, "tls_cert")
+    file = prepend_root_directory(root, copy)
+    is_used = current.tls_cert in {None, copy} and presence.exists(file)
+    return is_used and read_regular_file(file) == inherited.files.get("tls_cert")
+
+
+def _list_copies(service: str, inherited: ServiceSettings, own: dict[str, list[str]]) -> Iterator[tuple[str, Path]]:
+    for field in FILE_FIELDS[service]:
+        copy = _locate_copy(service, field)
+        if field in inherited.files and own.get(field, [str(copy)]) == [str(copy)]:
+            yield field, copy
 
 
 def _locate_copy(service: str, field: str) -> Path:
@@ -111,15 +91,23 @@ def _locate_copy(service: str, field: str) -> Path:
     return production.CONFIGURATION_DIRECTORY / name
 
 
-def _write_secret(root: Path, service: str, path: Path, content: bytes) -> None:
-    if path.parent == production.CONFIGURATION_DIRECTORY:  # systemd reads it as root
-        HostDisk(prepend_root_directory(root, path.parent)).write(path.name, content)
-    else:
+def _name_copies(service: str, copies: dict[str, Path]) -> dict[SettingPath, Any]:
+    values: dict[SettingPath, Any] = {}
+    for field, file in copies.items():
+        path = _SETTING_BY_FIELD.get((service, field), ("overrides", service, field))
+        values[path] = [str(file)] if field == "attestation_roots" else str(file)
+        if path in {("tls_cert",), ("kmip", "tls_cert")}:
+            values[*path[:-1], "tls_names"] = []
+    return values
+
+
+def _write(root: Path, service: str, path: Path, content: bytes) -> bool:
+    """Write a file, and return whether it had another content before."""
+    file = prepend_root_directory(root, path)
+    if presence.exists(file) and read_regular_file(file) == content:
+        return False
+    if path.parent != production.CONFIGURATION_DIRECTORY:
         service_files.write_private_file(root, service, path.name, content)
-
-
-def _read_files(root: Path, service: str) -> list[bytes]:
-    paths = [_locate_copy(service, field) for field in FILE_FIELDS.get(service, ())]
-    paths += [SECRET_FILES[service]] if service in SECRET_FILES else []
-    files = [prepend_root_directory(root, path) for path in paths]
-    return [read_regular_file(file) for file in files if presence.exists(file)]
+    else:  # systemd reads the archive's credentials as root
+        HostDisk(file.parent, public=path not in SECRET_FILES.values()).write(path.name, content)
+    return True

@@ -38,12 +38,6 @@ def restore_host(original: Path, root: Path) -> Path:
     return root
 
 
-def edit_configuration(root: Path, service: str, line: str) -> None:
-    """Add a field to a service's configuration."""
-    file = root / f"etc/keystead/{service}.toml"
-    file.write_text(f"{line}\n{file.read_text()}")
-
-
 def read_presented_chains(root: Path) -> dict[str, bytes]:
     """Return the certificates of the services, after checking that each has the matching key."""
     for server in read_servers(root).values():

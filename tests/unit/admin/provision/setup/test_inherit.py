@@ -4,12 +4,16 @@ import json
 import re
 import shutil
 import stat
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from keystead.admin.backup.common.omissions import describe_missing_settings
+from keystead.admin.provision import existing_host
+from keystead.admin.provision.changes import apply
 from keystead.admin.provision.existing_host import read_configurations
 from keystead.admin.provision.setup.inherit import apply_settings
 from keystead.backup.settings.reading import read_settings
@@ -25,7 +29,6 @@ from tests.backup_files import write_unencrypted_file
 from tests.certificates import create_localhost_certificate
 from tests.unit.admin.provision.setup.hosts import (
     ALL_SERVICES,
-    edit_configuration,
     read_presented_chains,
     restore_host,
     run,
@@ -36,11 +39,23 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("inherit")]
 STATE = "var/lib/keystead"
 
 
+def override(root: Path, process: str, **fields: object) -> None:
+    own = existing_host.read_settings(root).overrides
+    apply.record_values(root, overrides=own | {process: own.get(process, {}) | fields})
+
+
+def edit_backup(root: Path, edit: Callable[[dict], object]) -> None:
+    file = root / STATE / "incoming" / SETTINGS_FILE
+    content = json.loads(file.read_text())
+    edit(content)
+    file.write_text(json.dumps(content))
+
+
 @pytest.fixture(scope="module")
 def template(tmp_path_factory):
     root = set_up_host(tmp_path_factory.mktemp("t") / "a", f"{ALL_SERVICES} --tls-name keys.example")
-    edit_configuration(root, "cryptography", 'trusted_proxies = ["10.0.0.1"]\nrequest_quotas = {all = inf}')
-    edit_configuration(root, "coordinator", 'notify = ["https://hooks.example/hook-secret"]')
+    apply.record_values(root, trusted_proxies=("10.0.0.1",), request_quotas=("all=inf",), rotation_age=86_400)
+    override(root, "coordinator", notify=["https://hooks.example/hook-secret"])
     (root / "etc/keystead/audit.env").write_text("NAME=archive-secret\n")
     return root
 
@@ -66,13 +81,18 @@ def use_own_certificate(root: Path) -> None:
     assert run(f"host endpoint --replace-authority --tls-cert /both.pem --tls-key /both.pem --root {root}") == 0
 
 
-def test_a_restored_host_has_the_services_certificates_and_edits_of_the_original(original, new):
-    assert run(f"init --take-over --root {restore_host(original, new)}") == 0
+@pytest.mark.parametrize("is_of_last_release", [False, True])
+def test_a_restored_host_has_the_services_certificates_and_settings_of_the_original(original, new, is_of_last_release):
+    (original / "etc/keystead/keystead.toml").write_text("rotation_age = 1\n")  # which nobody has applied
+    restore_host(original, new)
+    if is_of_last_release:
+        edit_backup(new, lambda content: content.pop("chosen"))
+    assert run(f"init --take-over --root {new}") == 0
     assert read_configurations(new) == read_configurations(original)
     assert read_presented_chains(new) == read_presented_chains(original)
     assert read_settings(new) == read_settings(original)
     assert stat.S_IMODE((new / "etc/keystead/audit.env").stat().st_mode) == 0o600
-    assert not list(new.rglob("settings.json"))
+    assert not list((new / STATE).rglob("settings.json"))
 
 
 def test_an_operators_certificate_survives_two_restores_and_its_key_stays_private(original, new, tmp_path):
@@ -84,7 +104,7 @@ def test_an_operators_certificate_survives_two_restores_and_its_key_stays_privat
         assert read_presented_chains(root) == read_presented_chains(original)
         assert read_trust(root).fingerprint == read_trust(original).fingerprint
         assert read_endpoint_file(root / STATE).url == read_endpoint_file(original / STATE).url
-        assert not any(b"PRIVATE" in file.read_bytes() for file in (root / "etc/keystead").iterdir())
+        assert not any(b"PRIVATE" in file.read_bytes() for file in (root / "etc/keystead").rglob("*.*"))
 
 
 def test_given_options_win_and_the_same_name_keeps_the_certificate(original, new):
@@ -138,29 +158,35 @@ def test_a_backup_without_settings_asks_for_the_name_that_clients_use(original, 
     assert run(f"init --take-over --tls-name keys.example --root {new}") == 0
 
 
-def test_a_damaged_configuration_does_not_stop_the_backup(original, new, capsys):
+def test_a_damaged_record_does_not_stop_the_backup(original, new, capsys):
     assert describe_missing_settings(original / STATE).status is ExitStatus.DONE
-    (original / "etc/keystead/events.toml").write_text("damaged")
+    (original / "etc/keystead/applied/settings.json").write_text("damaged")
     assert describe_missing_settings(original / STATE).status is ExitStatus.WAITING
     restore_host(original, new)
     assert "this backup lacks the settings" in capsys.readouterr().err
 
 
 def test_a_file_that_the_backup_could_not_read_is_named(original, new, capsys):
-    edit_configuration(original, "fetcher", 'authorities = "/missing.pem"')
+    override(original, "fetcher", authorities="/missing.pem")
     assert run(f"init --root {restore_host(original, new)}") == 0
     assert "does not inherit authorities of the fetcher service" in capsys.readouterr().err
 
 
-def test_settings_choose_no_path_and_no_other_field(original, new):
-    file = restore_host(original, new) / STATE / "incoming/settings.json"
-    content = json.loads(file.read_text())
-    content["services"]["module"]["fields"]["strict"] = False
-    content["services"]["module"]["files"]["../planted"] = "AAAA"
-    file.write_text(json.dumps(content))
-    assert run(f"init --root {new}") == 0
-    assert read_configurations(new)["module-1"].strict
+@pytest.mark.parametrize("is_of_last_release", [False, True])
+def test_settings_choose_no_path_and_no_local_field(original, new, capsys, is_of_last_release):
+    def plant(content):
+        content["services"]["module"]["files"]["../planted"] = "AAAA"
+        content["services"]["module"]["fields"] |= {"strict": False, "future": 1}
+        content["chosen"] |= {"strict": False, "key_stores": "/planted", "most_keys": "invalid"}
+        content["chosen"]["overrides"]["module"] = {"strict": False, "future": 1}
+        if is_of_last_release:
+            del content["chosen"]
+
+    edit_backup(restore_host(original, new), plant)
+    assert run(f"init --take-over --root {new}") == 0
+    assert read_configurations(new) == read_configurations(original)
     assert not list(new.rglob("*planted*"))
+    assert "does not inherit the setting overrides.module.future" in capsys.readouterr().err
 
 
 def test_a_backup_names_its_bucket_without_the_credentials(original, new):
@@ -183,7 +209,7 @@ def test_a_host_that_is_set_up_gets_what_it_lacks_and_a_new_backup(original, new
     prepare(original)
     set_up_host(new, "--audit-archive /former")
     continuous_files.write_policy(new / STATE, BackupPolicy("", ()))
-    assert "trusted_proxies in cryptography.toml" in compare(original, new)
+    assert "trusted_proxies of the cryptography service" in compare(original, new)
     assert set(apply_settings(new, read_settings(original))) == {"storage", "identity", "kmip", "fetcher", "events"}
     assert compare(original, new) == []
     assert read_presented_chains(new) == read_presented_chains(original)
@@ -210,56 +236,54 @@ def test_a_production_backup_that_is_restored_elsewhere_names_the_staging_direct
     assert f"restore again with --data /{STATE}/incoming" in capsys.readouterr().err
 
 
-def edit_fields_of_each_class(root: Path) -> None:
-    file = root / "etc/keystead/cryptography.toml"
-    file.write_text(f"front_ends = 0\n{file.read_text()}standby_seconds = 0\n")
-    edit_configuration(root, "metrics", 'host = "127.0.0.2"')
-    edit_configuration(root, "module-2", 'partners = "/etc/partners.toml"\naudit_share = 0.1')
+def override_fields_of_each_class(root: Path) -> None:
+    override(root, "cryptography", front_ends=0, standby_seconds=0)
+    override(root, "metrics", host="127.0.0.2")
+    override(root, "module-2", partners="/etc/partners.toml")
 
 
-def test_a_restore_keeps_shared_and_restored_edits_and_names_only_the_others(original, new, capsys):
-    edit_fields_of_each_class(original)
-    assert run(f"init --take-over --root {restore_host(original, new)}") == 0
+@pytest.mark.parametrize("is_of_last_release", [False, True])
+def test_a_restore_keeps_shared_and_restored_overrides_and_names_the_others(original, new, capsys, is_of_last_release):
+    override_fields_of_each_class(original)
+    restore_host(original, new)
+    if is_of_last_release:
+        edit_backup(new, lambda content: content.pop("chosen"))
+    assert run(f"init --take-over --root {new}") == 0
     found, expected = read_configurations(new), read_configurations(original)
     assert [name for name in expected if found[name] != expected[name]] == ["module-2"]
-    named = re.findall("(?:does not inherit|setting of) (.*)", capsys.readouterr().err)
-    assert named == ["partners, audit_share in module-2.toml"]
+    assert re.findall("does not inherit (.*)", capsys.readouterr().err) == ["the setting overrides.module-2.partners"]
 
 
-def test_an_added_host_takes_only_shared_edits_and_names_those_that_it_loses(original, new, capsys):
+def test_an_added_host_takes_only_shared_settings_and_names_those_that_it_loses(original, new, capsys):
     shutil.copytree(original, new, symlinks=True, dirs_exist_ok=True)
-    edit_fields_of_each_class(original)
-    assert "standby_seconds in cryptography.toml" in compare(original, new)
-    edit_configuration(new, "coordinator", "rotation_age = 5")
+    override_fields_of_each_class(original)
+    assert "standby_seconds of the cryptography service" in compare(original, new)
+    override(new, "coordinator", rotation_settle=5)
+    override(new, "cryptography", cache_mib=9)
     apply_settings(new, read_settings(original))
     assert compare(original, new) == []
-    assert read_configurations(new)["metrics"].host == "127.0.0.1"
+    found = read_configurations(new)
+    assert (found["metrics"].host, found["cryptography"].cache_mib) == ("127.0.0.1", 9)
     printed = capsys.readouterr().err
-    assert "does not inherit host in metrics.toml" in printed
-    assert "replaced this host's setting of rotation_age in coordinator.toml" in printed
+    assert "does not inherit the setting overrides.metrics.host" in printed
+    assert "overrides.coordinator.rotation_settle: 5 -> not set" in printed
 
 
 @pytest.mark.parametrize("address", ["192.0.2.77", ""])
 def test_a_missing_metrics_address_does_not_become_every_address(original, new, address):
-    edit_configuration(original, "metrics", f'host = "{address}"')
+    override(original, "metrics", host=address)
     assert run(f"init --root {restore_host(original, new)}") == 0
     assert read_configurations(new)["metrics"].host == "127.0.0.1"
 
 
 def test_the_metrics_address_of_a_container_is_not_carried(original):
-    edit_configuration(original, "metrics", 'host = "0.0.0.0"')
-    (original / "etc/passwd").write_text("root:x:0:0::/:\n")
-    assert "metrics" not in read_settings(original).services
+    in_container = replace(existing_host.read_settings(original), metrics_host="0.0.0.0")  # noqa: S104 - nothing listens
+    apply.record_settings(original, in_container)
+    settings = read_settings(original)
+    assert "metrics" not in repr((settings.chosen, settings.services))
 
 
-def test_settings_of_other_versions_restore_and_unknown_fields_are_named(original, new, capsys):
-    file = restore_host(original, new) / STATE / "incoming/settings.json"
-    content = json.loads(file.read_text())
-    for service in content["services"].values():
-        for field in ("standby_seconds", "front_ends", "compress"):  # version 0.6 lacks them
-            service["fields"].pop(field, None)
-    content["services"]["cryptography"]["fields"] |= {"domain": "00", "future": 1}
-    file.write_text(json.dumps(content))
-    assert run(f"init --take-over --root {new}") == 0
-    assert read_configurations(new) == read_configurations(original)
-    assert "does not inherit domain, future in cryptography.toml" in capsys.readouterr().err
+def test_a_given_archive_is_not_hidden_by_an_override_of_the_original(original, new):
+    override(original, "audit", destinations=["/archive"])
+    assert run(f"init --audit-archive /other --root {restore_host(original, new)}") == 0
+    assert read_configurations(new)["audit"].destinations == ["/other"]
