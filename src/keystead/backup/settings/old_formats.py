@@ -53,7 +53,8 @@ def convert_services(settings: InstallationSettings) -> dict[SettingPath, Any]:
 
 
 def _iter_overrides(settings: InstallationSettings, chosen: HostSettings) -> Iterator[tuple[SettingPath, Any]]:
-    host = chosen.to_settings_dict() | {"region": "", "domain": "", "modules": {names.SECURITY_MODULE: False}}
+    host = chosen.to_settings_dict()
+    host.update(region="", domain="", modules={names.SECURITY_MODULE: False})
     host["tls_names"] = (settings.name,) if settings.has_tls else ()
     generated = production.build_configurations(production.ProductionSettings(**host, known_as=settings.name))
     for name, service in settings.services.items():
@@ -87,7 +88,7 @@ def convert_options(options: str) -> dict[SettingPath, Any]:
 
 def convert_edits(edits: Mapping[str, Mapping[str, Any]], prefix: str) -> dict[SettingPath, Any]:
     """Return the settings for the edited files of ``keystead up``. ``prefix`` names an additional region."""
-    values = {
+    values: dict[SettingPath, Any] = {
         ("overrides", prefix + process, field): value for process in edits for field, value in edits[process].items()
     }
     for name in ("rotation_age", "rotation_operations"):

@@ -43,7 +43,8 @@ def collect_settings(applied: HostSettings) -> SupervisedSettings:
     choices = shared.list_choices(applied)
     # A rehearsal must alarm nobody.
     values = shared.drop_webhooks(shared.select_shared(choices).shared)
-    by_name, files = {".".join(path): value for path, value in choices.items()}, {}
+    by_name = {".".join(path): value for path, value in choices.items()}
+    files: dict[str, bytes] = {}
     for pair in _TLS_PAIRS:
         with suppress(KeyError, OSError, OperatorError):  # one is of no use without the other, and both are named
             files |= {name: read_small_file(Path(by_name[name])) for name in pair}
