@@ -206,7 +206,7 @@ STS_AND_IAM_INTRODUCTION: Final = """# AWS STS and AWS IAM operations
 Generated from `keystead.core.identities.operations.table` and AWS's service models by `tools/render_operations.py`.
 
 The [identity service](../how-to/identity-service.md) serves these operations. Front ends serve only GetCallerIdentity.
-Even the supported operations [differ from AWS](../how-to/aws-iam.md#differences-from-aws) in some details.
+Even the supported operations [differ from AWS](../how-to/identity-service.md#differences-from-aws) in some details.
 
 - *Stubs* are operations for features that Keystead lacks. They always return an empty list or `NoSuchEntity`. They
   exist because tools such as Terraform call them before deleting a user or role.

@@ -41,7 +41,7 @@ PRINCIPAL_COMMAND = (
     f"{NAMESPACED_KUBECTL} exec --stdin keystead-authentication-0 --container authentication -- keystead principal"
 )
 PROXY_PORT = 3128
-FETCHER_SECTION = "Fetch the keys of identity providers"
+FETCHER_SECTION = "The fetcher on Kubernetes"
 CREATE_BUCKET_SECRET_COMMAND = f"{NAMESPACED_KUBECTL} create secret generic bucket --from-env-file bucket.env"
 
 
@@ -324,7 +324,7 @@ def test_a_pod_assumes_a_role_and_all_services_work(cluster: Cluster) -> None:
         install(cluster, " ".join(founding), f"--set {','.join(values)}", prepared=[CREATE_BUCKET_SECRET_COMMAND])
         encrypt(cluster, "aws kms create-alias --alias-name alias/payments --target-key-id $key")
         (issuer,) = [line for line in typed if line.startswith("ISSUER=")]
-        operating.run_as_client(cluster, issuer, *read_section_commands("Let pods assume roles"))
+        operating.run_as_client(cluster, issuer, *pages.read_commands("web-identity.md", "Let pods assume roles"))
         (cluster.desk / "pod.json").write_text(json.dumps(make_decrypting_pod(section_of_tokens)))
         cluster.type(
             "cp keystead.crt bundle",
@@ -364,7 +364,7 @@ def test_a_cluster_with_ipv6_local_volumes_assigned_users_and_its_own_database(t
         run_database_proxy(cluster)
         (policies,) = pages.read_listings(pages.KUBERNETES, "Restrict network access", "yaml")
         (cluster.desk / "policies.yaml").write_text(policies)
-        (fetcher,) = pages.read_listings(pages.KUBERNETES, FETCHER_SECTION, "yaml")
+        (fetcher,) = pages.read_listings("web-identity.md", FETCHER_SECTION, "yaml")
         (cluster.desk / "fetcher.yaml").write_text(pages.substitute(fetcher, {"192.0.2.1": f"[{cluster.address}]"}))
         read_range, print_options = read_section_commands("Install on OpenShift")
         assign_range = f"kubectl annotate namespace kms openshift.io/sa.scc.uid-range={first_user}/10000"
@@ -399,7 +399,7 @@ def check_fetched_keys(cluster: Cluster) -> None:
         return report["keys"] or ("" if is_retried else report["fetch_error"])
 
     (key,) = json.loads(cluster.type("kubectl get --raw /openid/v1/jwks"))["keys"]
-    cluster.type(f"ISSUER=https://{ISSUER_HOST}", *read_section_commands(FETCHER_SECTION))
+    cluster.type(f"ISSUER=https://{ISSUER_HOST}", *pages.read_commands("web-identity.md", FETCHER_SECTION))
     assert poll_until(read_result, "the fetcher") == [f"{key['kid']} (RS256)"]
     # A command that bypassed the database would look like a rollback of the database, and raise an alert.
     metrics = cluster.type("curl --silent --fail http://keystead-authentication:9464/metrics")

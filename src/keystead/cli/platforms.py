@@ -14,7 +14,7 @@ def require_portable(line: CommandLine, *, has_cluster: bool) -> None:
     if row is None or row.is_portable or line.has("--iam"):
         return
     if row.place is Place.IAM:
-        advice = "run it on the Keystead host, or add --iam; see docs/how-to/manage-access-remotely.md"
+        advice = "run it on the Keystead host, or add --iam; see docs/how-to/identity-service.md"
         raise UsageError(f"keystead {row.name} needs Linux", advice)
     raise UsageError(f"keystead {row.name} needs Linux", _advise_host())
 

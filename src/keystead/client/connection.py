@@ -107,7 +107,7 @@ def create_client(options: ConnectionOptions, *, user_agent: str) -> KmsClient:
     elif sys.platform != "linux":
         raise errors.NotFoundError(
             "there are no AWS credentials",
-            "choose a configured --profile, or add one with keystead access import; see docs/how-to/laptops.md",
+            "choose a configured --profile, or add one with keystead access import; see docs/how-to/give-access.md",
         )
     else:
         from keystead.client.local_host import read_root_credentials  # noqa: PLC0415 - needs Linux

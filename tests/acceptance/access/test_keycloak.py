@@ -1,4 +1,4 @@
-"""People sign in at a real Keycloak, with the settings of docs/how-to/sign-in.md, and assume their group's role."""
+"""People sign in at a real Keycloak, as in docs/how-to/web-identity.md, and assume their group's role."""
 
 import base64
 import hashlib

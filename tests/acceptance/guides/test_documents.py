@@ -38,8 +38,6 @@ TUTORIAL = "docs/tutorial/first-five-minutes.md"
 KEY_PAGES = (
     "docs/how-to/sign-files.md",
     "docs/how-to/give-access.md",
-    "docs/how-to/laptops.md",
-    "docs/how-to/manage-access-remotely.md",
     "docs/how-to/who-used-a-key.md",
     "docs/how-to/clients.md",
     "docs/how-to/own-operations.md",
@@ -48,7 +46,7 @@ KEY_PAGES = (
     "docs/how-to/suspend-a-key.md",
     "docs/how-to/audit-trail.md",
     "docs/how-to/assume-a-role.md",
-    "docs/how-to/aws-iam.md",
+    "docs/how-to/identity-service.md",
 )
 """Pages that work whatever other pages have done before, so that those with the same start command can share it."""
 SERVICE_PAGES = (

@@ -55,7 +55,7 @@ _KINDS: Final = ("user", "role")
 _CREATE_ACCESS_KEY: Final = IamStep("CreateAccessKey")
 _CONFIRMATION_SECONDS: Final = 5.0
 _TRANSIENT_CODES: Final = ("InternalFailure", "ServiceFailure", "ServiceUnavailable", "Throttling")
-_PERMISSION_ADVICE: Final = "get the permissions in docs/how-to/manage-access-remotely.md"
+_PERMISSION_ADVICE: Final = "get the permissions in docs/how-to/identity-service.md#appoint-an-administrator"
 _ADVICE_BY_CODE: Final = {
     "AccessDenied": _PERMISSION_ADVICE,
     "EntityAlreadyExists": "write the name with the path and the case that it has",

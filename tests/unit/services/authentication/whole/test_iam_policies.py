@@ -87,7 +87,7 @@ def test_a_trust_policy_cannot_look_up_the_name_behind_a_foreign_unique_id() -> 
 
 
 def test_the_creator_of_a_role_can_tag_its_sessions_unless_a_service_control_policy_denies_it() -> None:
-    """As ``docs/how-to/aws-iam.md`` says."""
+    """As ``docs/how-to/identity-service.md`` says."""
     clients = IdentityClients()
     iam = clients.create_user_with_client(
         "maker", {"Statement": {"Effect": "Allow", "Action": "iam:CreateRole", "Resource": "*"}}
