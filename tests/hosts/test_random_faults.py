@@ -1,4 +1,4 @@
-"""Random faults on three hosts with their own database, as ``docs/explanation/fault-testing.md`` describes."""
+"""Random faults on three hosts with their own database, as ``tests/hosts/random-faults.md`` describes."""
 
 import os
 import time
