@@ -22,7 +22,7 @@ _INTRODUCTION: Final = """\
 
 This page shows the states and transitions of the main objects. Any other transition is rejected. The diagrams are
 generated from the tables that the code uses. For the steps of each change to a domain, and the reasons for their
-order, see [the life cycle of a domain](../explanation/domain.md#changes).
+order, see [the domain](../explanation/domain.md#changes).
 """
 _INSTALLATION_SECTION: Final = """\
 ## Installation of a domain token

@@ -16,13 +16,11 @@ from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_
 from tools.render_reference import CLIENT_MODEL, PAGES, render_client_model
 
 ROOT = Path(__file__).parents[2]
-DIRECTORIES = ("deploy", "docs", "spec", "tests/releases", "tests/simulators", "tests/soak", "tests/vectors")
+DIRECTORIES = ("benchmarks", "deploy", "docs", "spec", "tests")
 DOCUMENTS = sorted(
-    [
-        *ROOT.glob("*.md"),
-        *ROOT.glob("tests/*.md"),
-        *(path for folder in DIRECTORIES for path in (ROOT / folder).rglob("*.md")),
-    ]
+    path
+    for path in (*ROOT.glob("*.md"), *(path for folder in DIRECTORIES for path in (ROOT / folder).rglob("*.md")))
+    if "node_modules" not in path.parts
 )
 RECORDS = sorted((ROOT / "docs" / "adr").glob("[0-9]*.md"))
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
@@ -174,7 +172,7 @@ def test_the_paths_in_the_code_walkthroughs_exist(document, title):
 
 @pytest.mark.parametrize(("column", "directory"), [(1, "src/keystead"), (3, "tests")])
 def test_the_files_and_tests_on_the_page_for_auditors_exist(column: int, directory: str) -> None:
-    page = (ROOT / "docs" / "explanation" / "auditing-the-code.md").read_text()
+    page = (ROOT / "AUDITING.md").read_text()
     cells = [row.split("|")[column] for row in page.splitlines() if row.startswith("| `")]
     named = re.findall(r"`([^`]+)`", " ".join(cells))
     assert named
@@ -182,7 +180,7 @@ def test_the_files_and_tests_on_the_page_for_auditors_exist(column: int, directo
 
 
 def test_each_claim_for_auditors_names_the_unit_tests_of_its_files():
-    page = (ROOT / "docs" / "explanation" / "auditing-the-code.md").read_text()
+    page = (ROOT / "AUDITING.md").read_text()
     claims = re.findall(r"^\| (`.+) \| .+ \| (`.+) \|$", page, re.MULTILINE)
     assert claims
     for files, tests in claims:
@@ -196,7 +194,7 @@ def test_each_claim_for_auditors_names_the_unit_tests_of_its_files():
     ("page", "pattern"),
     [
         ("threat-model.md", r"source files, with about ([\d,]+) lines"),
-        ("explanation/auditing-the-code.md", r"\[([\d,]+) that a security module loads"),
+        ("../AUDITING.md", r"\[([\d,]+) that a security module loads"),
     ],
 )
 def test_the_stated_size_of_the_trusted_code_is_within_a_tenth_of_the_count(page: str, pattern: str) -> None:
