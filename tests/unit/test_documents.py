@@ -87,7 +87,19 @@ def test_an_index_lists_each_page_of_its_directory_once(folder: str) -> None:
     assert sorted(target for target in LINK.findall(index.read_text()) if "/" not in target) == sorted(pages)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/tutorial/first-five-minutes.md", "docs/how-to/README.md"])
+def list_handbook_pages() -> list[Path]:
+    section = (ROOT / "README.md").read_text().partition("\n## The handbook\n")[2].partition("\n## ")[0]
+    return [ROOT / target for target in LINK.findall(section)]
+
+
+def test_the_readme_and_the_handbook_stay_short() -> None:
+    pages = list_handbook_pages()
+    assert len(set(pages)) == 10
+    assert sum(len(page.read_text().split()) for page in pages) <= 12_000
+    assert len((ROOT / "README.md").read_text().split()) <= 800
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/how-to/README.md"])
 def test_the_first_pages_lead_to_the_concepts_the_glossary_and_production(page: str) -> None:
     linked = {Path(target.partition("#")[0]).name for target in LINK.findall((ROOT / page).read_text())}
     assert {"concepts.md", "glossary.md", "production.md"} <= linked

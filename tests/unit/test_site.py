@@ -49,3 +49,16 @@ def test_the_navigation_keeps_the_groups_of_the_guides(tmp_path):
     for page, entries in (("index.md", "a.md index-use-keys.md"), ("index-use-keys.md", "c.md b.md")):
         navigation = (tmp_path / "site/docs/how-to" / page).read_text().partition(":hidden:")[2]
         assert navigation.split() == [*entries.split(), "```"]
+
+
+def test_the_navigation_begins_with_the_handbook_and_has_its_pages_once(tmp_path):
+    files = {
+        "README.md": "# Home\n## The handbook\n[b](docs/b.md)\n## Documentation\n[guides](docs/README.md)",
+        "docs/README.md": "[a](a.md) [b](b.md)",
+        **{f"docs/{name}.md": "" for name in "ab"},
+    }
+    write_files(tmp_path / "checkout", files)
+    prepare_pages(tmp_path / "checkout", tmp_path / "site")
+    for page, entries in (("index.md", "docs/b.md docs/index.md"), ("docs/index.md", "a.md")):
+        navigation = (tmp_path / "site" / page).read_text().partition(":hidden:")[2]
+        assert navigation.split() == [*entries.split(), "```"]

@@ -13,6 +13,8 @@ INDEX_ONLY_DIRECTORIES: Final = ("adr", "spec")
 """The sidebar has only their indexes. It is rendered for every page, so their many entries would slow the build."""
 GROUPED_DIRECTORIES: Final = ("how-to",)
 """The sidebar groups their pages under the headings of their indexes."""
+HANDBOOK_HEADING: Final = "\n## The handbook\n"
+"""The sidebar begins with the pages under this heading of the README, whichever directory they are in."""
 _CODE_OR_LINK_PATTERN: Final = re.compile(r"(`+).+?\1|\]\((?P<path>[^)#:\s]+)(?=[#)])", re.DOTALL)
 
 
@@ -27,6 +29,9 @@ def prepare_pages(root: Path, output: Path) -> None:
             pages[group] = text
             children[group] = [link for link in _list_links(group, text) if link in children[index]]
             children[index] = [*(child for child in children[index] if child not in children[group]), group]
+    handbook = _list_links(root / INDEX, pages[root / INDEX].partition(HANDBOOK_HEADING)[2].partition("\n## ")[0])
+    children = {index: [page for page in below if page not in handbook] for index, below in children.items()}
+    children[root / INDEX] = handbook + children[root / INDEX]
     in_navigation = {root / INDEX}.union(*children.values())
     for path in (*pages, *files):
         copy = output / _rename_index(path.relative_to(root))

@@ -72,6 +72,7 @@ SEPARATELY_TESTED_PAGES = (
     "docs/how-to/kmip.md",
     "docs/how-to/prove-an-erasure.md",
     "docs/how-to/restore.md",
+    "docs/how-to/routine.md",
     "docs/how-to/store-objects.md",
     "docs/how-to/upgrade.md",
     "docs/how-to/web-identity.md",
