@@ -25,15 +25,15 @@ echo '127.0.0.1 localhost keys.example' > /etc/hosts
 """
 
 
-def read_script(heading: str, page: str = PAGE) -> str:
-    return "\n".join(pages.read_commands(page, heading))
+def read_script(heading: str) -> str:
+    return "\n".join(pages.read_commands(PAGE, heading))
 
 
 @pytest.fixture
 def system() -> Iterator[Path]:
     """Return a directory with a system disk on which Keystead is installed, and the storage that survives a host."""
     with TemporaryDirectory(prefix="keystead-vm-") as name:
-        build_root_disk(Path(name), PREREQUISITES + read_script("Install the tools", "disk-encryption.md"))
+        build_root_disk(Path(name), PREREQUISITES + read_script("Install the tools"))
         for disk in ("backup.img", "archive.img"):
             subprocess.run(["mkfs.ext4", "-q", disk, "4G"], cwd=name, check=True)
         yield Path(name)
@@ -74,7 +74,7 @@ def test_the_production_guide_works_as_written(system: Path) -> None:
         assert not host.run("find /etc /var/lib /root -name 'keystead*' -o -name operator_key")
 
         kernel_options = enable_secret_memory(host)
-        host.run(read_script("Create the volume", "disk-encryption.md"))
+        host.run(read_script("Create the volume"))
         host.run(read_script("3. Set up the host"))
         require_strict_modules(host)
 
@@ -88,7 +88,7 @@ def test_the_production_guide_works_as_written(system: Path) -> None:
 
     with create_host(system) as host:
         host.boot("own", kernel_options)
-        host.run(read_script("Create the volume", "disk-encryption.md"))
+        host.run(read_script("Create the volume"))
         host.run(f"echo {shlex.quote(kept)} | base64 --decode | tar --extract --gzip")
         host.run(pages.read_restore_script())
         require_strict_modules(host)

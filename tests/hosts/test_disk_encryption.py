@@ -1,4 +1,4 @@
-"""Follows ``disk-encryption.md`` on a virtual machine with a TPM."""
+"""Follows ``production.md`` and ``disk-encryption.md`` on a virtual machine with a TPM."""
 
 import re
 from collections.abc import Iterator
@@ -19,8 +19,8 @@ WAIT_FOR_KEYS = "while ((SECONDS < 600)); do keystead status && exit; sleep 10; 
 """Polls rarely, because each attempt competes with the starting services for the one processor."""
 
 
-def read_script(heading: str) -> str:
-    return "\n".join(pages.read_commands(PAGE, heading))
+def read_script(heading: str, page: str = "production.md") -> str:
+    return "\n".join(pages.read_commands(page, heading))
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +69,7 @@ def test_with_another_tpm_the_volume_opens_only_with_its_recovery_key(machine: V
         assert "locked or not mounted" in printed
     assert not machine.run("find /var/lib/keystead -type f")
 
-    recovering = read_script("Unlock with the recovery key")
+    recovering = read_script("Unlock with the recovery key", PAGE)
     typing = {"cryptsetup open": f"echo {recovery_key} | cryptsetup open"}
     machine.run(f"export PASSWORD={recovery_key}\n{pages.substitute(recovering, typing)}")
     assert domain[:16] in machine.run(f"sync; {WAIT_FOR_KEYS}")

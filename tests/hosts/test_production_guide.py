@@ -17,7 +17,7 @@ PAGE = "production.md"
 
 def create_host(site: Site) -> Machine:
     """Return a machine after the first step, which its image has taken."""
-    assert pages.read_commands(PAGE, "1. Install") == ["deploy/systemd/install"]
+    assert pages.read_commands(PAGE, "1. Install")[-1] == "deploy/systemd/install"
     site.share_directories("/mnt/backup", "/mnt/archive")
     return site.create_machine("keys")
 

@@ -13,6 +13,7 @@ from keystead.core.objects.conditions import CONDITION_KEY_SOURCES, ConditionVal
 from keystead.core.policy.principals import build_principal
 from keystead.core.policy.request import get_principal_conditions
 from keystead.core.protocols.proof import CONNECTION_CONDITION_KEYS, CREDENTIAL_CONDITION_KEYS
+from tests.hosts.pages import read_commands
 from tools.render_reference import CLIENT_MODEL, PAGES, render_client_model
 
 ROOT = Path(__file__).parents[2]
@@ -90,6 +91,10 @@ def test_an_index_lists_each_page_of_its_directory_once(folder: str) -> None:
 def list_handbook_pages() -> list[Path]:
     section = (ROOT / "README.md").read_text().partition("\n## The handbook\n")[2].partition("\n## ")[0]
     return [ROOT / target for target in LINK.findall(section)]
+
+
+def test_the_handbook_installs_python_with_the_commands_that_the_hosts_tests_run() -> None:
+    assert read_commands("production.md", "1. Install")[:-1] == read_commands("install.md", "Python")
 
 
 def test_the_readme_and_the_handbook_stay_short() -> None:

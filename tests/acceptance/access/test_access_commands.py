@@ -115,7 +115,7 @@ def test_a_self_signed_certificate_needs_no_option(host, run, key: str) -> None:
     assert json.loads(run("env --json"))["AWS_CA_BUNDLE"] == certificate
     run(f"encrypt --key {key} plain -o message")  # as the root user of the data directory
     assert "keystead help production" in run(f"status --data {service.data}")
-    assert "From nothing to production" in run("help production")
+    assert "Set up a production host" in run("help production")
 
 
 def test_a_grant_that_fails_changes_nothing(run, key: str, user: str) -> None:
