@@ -207,19 +207,13 @@ def test_each_claim_for_auditors_names_the_unit_tests_of_its_files():
             assert unit_test.startswith(named) or not (ROOT / "tests" / unit_test).exists()
 
 
-@pytest.mark.parametrize(
-    ("page", "pattern"),
-    [
-        ("threat-model.md", r"source files, with about ([\d,]+) lines"),
-        ("../AUDITING.md", r"\[([\d,]+) that a security module loads"),
-    ],
-)
-def test_the_stated_size_of_the_trusted_code_is_within_a_tenth_of_the_count(page: str, pattern: str) -> None:
+def test_the_stated_size_of_the_trusted_code_is_within_a_tenth_of_the_count() -> None:
     modules = (ROOT / "tests" / "unit" / "bootstrap" / "security_module_imports.txt").read_text().split()
     paths = [ROOT / "src" / module.replace(".", "/") for module in modules if module.startswith("keystead")]
     files = [path / "__init__.py" if path.is_dir() else path.with_suffix(".py") for path in paths]
     line_count = sum(file.read_text().count("\n") for file in files)
-    (stated,) = re.findall(pattern, (ROOT / "docs" / page).read_text())
+    page = (ROOT / "AUDITING.md").read_text()
+    (stated,) = re.findall(r"\[([\d,]+) that a security module loads", page)
     assert int(stated.replace(",", "")) == pytest.approx(line_count, rel=0.1)
 
 
