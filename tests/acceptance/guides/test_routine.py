@@ -25,7 +25,7 @@ PREPARATION = (
 
 def read_units() -> dict[str, str]:
     (listing,) = pages.read_listings(PAGE, TIMERS_HEADING, "ini")
-    _, *parts = re.split(r"^# /etc/systemd/system/(.+)\n", listing, flags=re.MULTILINE)
+    _, *parts = re.split(r"^; /etc/systemd/system/(.+)\n", listing, flags=re.MULTILINE)
     return dict(zip(parts[::2], parts[1::2], strict=True))
 
 
