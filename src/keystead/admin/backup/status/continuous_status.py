@@ -113,7 +113,7 @@ def _suggest_step_for_copy(data: Path) -> str:
 
 def _describe_failure(failure: Failure, lag: str, data: Path) -> Iterator[Finding]:
     what = f"the continuous backup is failing: the target lacks the changes of the last {lag}"
-    step = f"{_suggest_repair(failure.code, data)} (docs/reference/backups.md#targets)"
+    step = f"{_suggest_repair(failure.code, data)} (docs/reference/backups.md)"
     if failure.code is FailureCode.TARGET_MISSING:
         cause = f"the backup target is missing, or has lost its files: {failure.text}"
         yield Finding("backup-target-missing", Severity.PROBLEM, cause, step)
