@@ -24,7 +24,7 @@ from keystead.host.config import common_schema, module_schema, schema
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.settings_file import edit_text
 from keystead.transport.http.parsing import REJECTION_RESPONSES as HTTP_REFUSALS
-from tools import render_findings
+from tools import render_findings, render_log_events
 from tools.markdown import GENERATED_NOTICE, render_table
 from tools.operation_errors import load_errors_by_operation
 from tools.render_command_line import render_page as render_command_line_page
@@ -156,7 +156,7 @@ Everything else fails with `NotImplemented`, and is never silently ignored:
 | Disk space with the object store of `keystead up` | the space of deleted objects is reclaimed within 15 minutes, once they make up a third of a volume file. With less than 1 % of the disk free, the store accepts no more objects and reclaims only the space of deleted buckets: empty and delete a bucket, or free space elsewhere. If the disk was completely full, `keystead up` restarts the store once there is space again |
 | Default encryption | GetBucketEncryption returns the rule that was set, or else `aws:kms` with `alias/aws/s3`. Objects always report `aws:kms`, because clients would otherwise compare the ETag with an MD5. `BucketKeyEnabled` and `BlockedEncryptionTypes` have no effect |
 | Encryption context | `aws:s3:arn` is always the object's ARN, even with `BucketKeyEnabled`. A new Deny on the bucket's ARN as `kms:EncryptionContext:aws:s3:arn` is therefore refused: use `StringLike` with `arn:aws:s3:::BUCKET/*`. `keystead principal check` warns of a stored one in identity policies, and `keystead policy explain` also in a key's policy |
-| Public access block | accounts have none. Anonymous requests are always rejected, so it concerns only [policies that admit every account](../how-to/store-objects.md#block-public-policies). `BlockPublicAcls` and `IgnorePublicAcls` have no effect |
+| Public access block | accounts have none, and new buckets have one. Anonymous requests are always rejected, so it concerns only [policies that admit every account](../../spec/storage-service.md#public-access-block). Protect an older bucket with `aws s3api put-public-access-block`. `BlockPublicAcls` and `IgnorePublicAcls` have no effect |
 | CORS | a web page can read only the responses that the bucket's CORS rules allow. If the bucket has no rules, a page can read no response |
 | Records of changed objects and of uploads | deleted with their object, upload or bucket. After an overwrite or a lifecycle rule, a daily sweep deletes them, usually within two days |
 | A damaged record of a changed object | `InvalidObjectState`, until it is restored or the object is replaced |
@@ -306,6 +306,7 @@ PAGES: Final[Mapping[Path, Callable[[], str]]] = {
     REFERENCE / "metrics.md": render_metrics_page,
     REFERENCE / "object-storage.md": render_object_storage_page,
     render_findings.PAGE: render_findings.render_page,
+    render_log_events.PAGE: render_log_events.render_page,
 }
 """Each page's file, and the function that renders it."""
 
