@@ -176,14 +176,11 @@ def test_a_file_of_the_last_releases_nightly_job_is_restored_into_an_empty_clust
 
     with run_cluster(tmp_path / "empty", images) as empty:
         shutil.copytree(tmp_path / "safe", empty.desk, dirs_exist_ok=True)
-        commands = read_section_commands("Restore a backup of the nightly job")
-        installing = read_section_commands("Run Keystead on Kubernetes")
-        start = commands.index(installing[0])
-        assert commands[start:-1] == installing
-        empty.type(*commands[:start])
+        *restoring, marking_offline = pages.read_commands(pages.OLDER_VERSIONS, "Restore a backup of the nightly job")
+        empty.type(*restoring)
         install_long_lived_domain(empty)
         (confirm,) = pages.find_commands(pages.KUBERNETES, "Finish the restore", "confirm-clock")
-        empty.type(commands[-1], f"{confirm} --yes")
+        empty.type(marking_offline, f"{confirm} --yes")
         assert decrypt(empty) == decrypt(empty, as_ada) == PLAINTEXT
         encrypt(empty)
         checked = empty.attempt("keystead --namespace kms status --check")
@@ -246,7 +243,7 @@ def test_the_modules_of_version_0_2_keep_their_volumes(tmp_path: Path, images) -
         install_version_0_2(cluster)
         encrypt(cluster)
         before = operating.list_volumes(cluster)
-        (script,) = pages.read_commands("upgrade.md", "From version 0.2 on Kubernetes")
+        (script,) = pages.read_commands(pages.OLDER_VERSIONS, "From version 0.2 on Kubernetes")
         assert "need their volumes" in expect_failure(cluster, script[script.index("helm upgrade") :])
         assert "replicas=1" in expect_failure(
             cluster, pages.substitute(script, {"--set authentication.replicas=1": ""})

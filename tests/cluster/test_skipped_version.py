@@ -1,4 +1,4 @@
-"""The section of docs/how-to/upgrade.md on older versions, typed into a cluster."""
+"""The section of docs/reference/breaking-changes.md on migrations, typed into a cluster."""
 
 import shutil
 from pathlib import Path
@@ -40,7 +40,7 @@ def test_an_older_version_is_refused_a_roll_and_migrates_when_the_chart_is_reins
         assert "only version 0.12 with a finished upgrade" in cluster.attempt(rolling).stderr
         assert set(operating.list_image_tags(cluster).values()) == {"OLD"}
 
-        cluster.type(*pages.read_commands("upgrade.md", "Migrate on Kubernetes"), finishing)
+        cluster.type(*pages.read_commands(pages.OLDER_VERSIONS, "Migrate on Kubernetes"), finishing)
 
         assert set(operating.list_image_tags(cluster).values()) == {"NEW"}
         assert operating.list_volumes(cluster).items() >= volumes.items()

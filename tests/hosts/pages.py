@@ -7,6 +7,7 @@ from tests.acceptance.service import REPOSITORY
 
 KUBERNETES = "kubernetes*.md"
 """All guides for Kubernetes, which share no heading and can be read as one page."""
+OLDER_VERSIONS = "docs/reference/breaking-changes.md"
 _HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 _FENCED_BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n", re.MULTILINE | re.DOTALL)
 _INDENTED_BLOCK = re.compile(r"(?<=\n\n)(?: {4,}\S.*\n)+")

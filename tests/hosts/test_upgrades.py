@@ -174,7 +174,7 @@ def test_older_hosts_are_refused_a_roll_and_migrate_after_a_stop(site: Site, old
         assert "nothing was changed" in host.try_run(upgrading).stdout
         assert list_running_program_directories(host) == {"/opt/keystead"}
     advised = status.rpartition("before the next: ")[2].strip().split("; ")
-    assert advised == pages.read_commands(PAGE, "Migrate under systemd")
+    assert advised == pages.read_commands(pages.OLDER_VERSIONS, "Migrate under systemd")
     for command in advised:
         for host in hosts:
             site.type_command(host, command)
@@ -196,7 +196,7 @@ def test_a_host_that_was_set_up_by_hand_for_the_first_release_is_upgraded(site: 
     host.run("tar --extract --xz", FIRST_RELEASE.read_bytes())
     host.run("tar --extract --xz", Path(__file__).with_name("units-0.1.tar.xz").read_bytes())
     host.run(MANUAL_INSTALL_SCRIPT)
-    site.type_section(host, PAGE, "From version 0.1.0 under systemd")
+    site.type_section(host, pages.OLDER_VERSIONS, "From version 0.1.0 under systemd")
     _, showing, *_, finishing = pages.read_commands(PAGE, "Under systemd")
     wait_for_status(host, "2, 2 of them live")
     site.type_command(host, find_printed_command(host.try_run(showing).stdout, finishing) + " --yes")

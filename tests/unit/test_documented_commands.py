@@ -13,7 +13,11 @@ from tests.unit.interfaces.commands import find_usage_error
 
 ROOT = Path(__file__).parents[2]
 DIRECTORIES = [ROOT / "docs" / name for name in ("how-to", "tutorial")]
-PAGES = [ROOT / "README.md", *sorted(path for folder in DIRECTORIES for path in folder.glob("*.md"))]
+PAGES = [
+    ROOT / "README.md",
+    ROOT / "docs/reference/breaking-changes.md",
+    *sorted(path for folder in DIRECTORIES for path in folder.glob("*.md")),
+]
 COMMAND_PATTERN = re.compile(r"^(?: {4,}|\$ )(?:runuser .* -- |\S*/)?keystead ((?!= )(?:.*\\\n)*.+)$", re.MULTILINE)
 SUBSTITUTION_PATTERN = re.compile(r"\$\([^)]*\)")
 COMMAND_TERMINATORS = frozenset({"&&", "|", ";", "&", ">", "2>&1", "<", "#", "...", "||"})

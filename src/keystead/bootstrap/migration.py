@@ -83,7 +83,7 @@ async def _require_older_services_stopped(repository: str, coordinator: str, mod
         raise OperatorError(
             f"the data was not migrated, because an older version of Keystead is still running: {'; '.join(running)}",
             "stop its services on all hosts. That destroys root secrets that are only in memory, "
-            "so first read docs/how-to/upgrade.md#upgrade-from-an-older-version",
+            "so first read docs/reference/breaking-changes.md#upgrade-from-an-older-version",
             is_transient=True,
         )
 

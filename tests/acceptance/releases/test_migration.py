@@ -183,7 +183,7 @@ def test_the_older_version_runs_again_on_the_kept_files(tmp_path):
         lost = service.create_client().create_key()["KeyMetadata"]["KeyId"]
     assert "migrated the data of us-east-1" in "".join(service.lines)
     assert tomllib.loads((released.data / "installation.toml").read_text())["format_level"] == 12
-    restoring, moving_trails, accepting = pages.read_commands("upgrade.md", "Go back after a migration")
+    restoring, moving_trails, accepting = pages.read_commands(pages.OLDER_VERSIONS, "Go back after a migration")
     subprocess.run(["sh", "-ec", f"{restoring}\n{moving_trails}"], cwd=released.data, check=True)
     assert read_level(released.data) == 4
     with run_old_program(released) as old:

@@ -2,7 +2,7 @@
 {{- /* An installation goes on, because it may be a restore with saved values. Its check fails without a target. */}}
 {{- if and .Values.backup.enabled .Release.IsUpgrade }}
 {{- $values := empty .Values.backup.target | ternary "backup.enabled=false,backup.target=TARGET, where TARGET is s3://BUCKET/PREFIX or pvc://CLAIM" "backup.enabled=false" }}
-{{- fail (printf "the chart no longer has the nightly job of backup.enabled: add --set %s. The job's volume and its files stay. See \"Replace the nightly job\" in docs/how-to/upgrade.md" $values) }}
+{{- fail (printf "the chart no longer has the nightly job of backup.enabled: add --set %s. The job's volume and its files stay. See \"Replace the nightly job\" in docs/reference/breaking-changes.md" $values) }}
 {{- end }}
 
 {{- /* Rejects changes that would stop pods. These checks need a cluster, so "helm template" skips them. */}}
@@ -12,7 +12,7 @@
 {{- fail (printf "the domain was founded with more than %v modules: set modules.count to their number" $.Values.modules.count) }}
 {{- end }}
 {{- if and (eq (int $.Values.authentication.replicas) 2) (lookup "apps/v1" "StatefulSet" $.Release.Namespace "keystead-module-1") }}
-{{- fail "version 0.2 has one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
+{{- fail "version 0.2 has one authentication service: add --set authentication.replicas=1, and see \"From version 0.2 on Kubernetes\" in docs/reference/breaking-changes.md" }}
 {{- end }}
 {{- $configMaps := int (get . "domain-size.json" | default "{}" | fromJson).config_maps }}
 {{- if gt $configMaps (int ($.Values.domainConfigMaps | default 10)) }}
@@ -56,7 +56,7 @@
 {{- $former := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s-0" $name) }}
 {{- $present := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "state-%s" $name) }}
 {{- if or (lookup "apps/v1" "StatefulSet" $.Release.Namespace $name) (and $former (not $present)) }}
-{{- fail "the modules of version 0.2 need their volumes under new names: see \"From version 0.2 on Kubernetes\" in docs/how-to/upgrade.md" }}
+{{- fail "the modules of version 0.2 need their volumes under new names: see \"From version 0.2 on Kubernetes\" in docs/reference/breaking-changes.md" }}
 {{- end }}
 {{- end }}
 

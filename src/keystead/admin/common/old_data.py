@@ -28,5 +28,5 @@ def require_migrated(command: str, data: Path) -> None:
         raise ForbiddenError(
             f"nothing was done, because {data} has data of an older version of Keystead, which is not migrated yet",
             "use the older program, also for a backup before the upgrade. "
-            "Or stop it, and start this version once: see docs/how-to/upgrade.md#upgrade-from-an-older-version",
+            "Or stop it, and start this version once: see docs/reference/breaking-changes.md",
         )

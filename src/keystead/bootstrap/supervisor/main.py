@@ -452,7 +452,7 @@ async def _migrate(served: supervised.RegionSpec) -> None:
     if was_old:
         try_print_message(
             f"migrated the data of {served.location.region}, on which the older version no longer starts. "
-            "To go back, see docs/how-to/upgrade.md#go-back-after-a-migration"
+            "To go back, see docs/reference/breaking-changes.md#go-back-after-a-migration"
         )
 
 

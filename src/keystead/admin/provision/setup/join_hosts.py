@@ -392,7 +392,7 @@ def _require_migrated_domain(invitation: Invitation) -> None:
     if level.isdigit() and int(level) < MIN_WRITTEN_FORMAT_LEVEL:
         raise ForbiddenError(
             f"the invitation is from hosts with data of format level {int(level)}, on which this version cannot run",
-            "upgrade those hosts as in docs/how-to/upgrade.md#upgrade-from-an-older-version, and get a new invitation",
+            "upgrade those hosts as in docs/reference/breaking-changes.md, and get a new invitation",
         )
 
 

@@ -8,7 +8,7 @@ import msgspec
 
 from keystead.admin.cluster.kubectl import Cluster, Pod
 from keystead.admin.provision.upgrade import new_defaults
-from keystead.admin.provision.upgrade.forecast import GUIDE, UpgradeFacts, UpgradeFinding, forecast_restart
+from keystead.admin.provision.upgrade.forecast import MIGRATION_GUIDE, UpgradeFacts, UpgradeFinding, forecast_restart
 from keystead.admin.provision.upgrade.report import UpgradeReport
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL, MIN_WRITTEN_FORMAT_LEVEL
 from keystead.errors import UnreachableError
@@ -78,4 +78,4 @@ def _find_nightly_job(cluster: Cluster) -> Iterator[UpgradeFinding]:
     with suppress(UnreachableError):  # the operator may lack this right, and the chart refuses anyway
         if cluster.fetch_object("cronjob", _NIGHTLY_JOB) is not None:
             what = "the chart no longer has the nightly backup job, and refuses an upgrade with backup.enabled=true"
-            yield UpgradeFinding("nightly-job-ends", what, f"follow {GUIDE}#replace-the-nightly-job")
+            yield UpgradeFinding("nightly-job-ends", what, f"follow {MIGRATION_GUIDE}#replace-the-nightly-job")

@@ -12,6 +12,7 @@ from keystead.host.advice import format_command, get_layout
 from keystead.host.layout import LayoutName, format_compose_command
 
 GUIDE: Final = "docs/how-to/upgrade.md"
+MIGRATION_GUIDE: Final = "docs/reference/breaking-changes.md"
 FLOOR_VERSION: Final = VERSION_BY_LEVEL[MIN_WRITTEN_FORMAT_LEVEL].removesuffix(".0")
 """The only version that rolls to this one, and back."""
 _LAYOUTS_THAT_ROLL: Final = frozenset({LayoutName.SYSTEMD, LayoutName.KUBERNETES})
@@ -69,7 +70,7 @@ def forecast_restart(facts: UpgradeFacts) -> Iterator[UpgradeFinding]:
         f"the first start migrates the data to format level {MIN_WRITTEN_FORMAT_LEVEL}, and refuses while an older "
         f"service runs. Afterwards, versions before {FLOOR_VERSION} no longer start on it"
     )
-    yield UpgradeFinding("migration-needed", what, f"read {GUIDE}#upgrade-from-an-older-version")
+    yield UpgradeFinding("migration-needed", what, f"read {MIGRATION_GUIDE}#upgrade-from-an-older-version")
 
 
 def _warn_of_memory_modules(facts: UpgradeFacts) -> UpgradeFinding:
@@ -139,7 +140,7 @@ def _advise_instead_of_roll(facts: UpgradeFacts) -> str:
         )
     if get_layout().name is LayoutName.SYSTEMD:
         return advise_stop(format_command("upgrade", "host"))
-    return f"uninstall the chart, and install the new one, as in {GUIDE}#migrate-on-kubernetes"
+    return f"uninstall the chart, and install the new one, as in {MIGRATION_GUIDE}#migrate-on-kubernetes"
 
 
 def advise_stop(command: str) -> str:

@@ -17,6 +17,7 @@ from keystead.admin.provision.upgrade.cluster_upgrade import examine_cluster
 from keystead.admin.provision.upgrade.forecast import (
     FLOOR_VERSION,
     GUIDE,
+    MIGRATION_GUIDE,
     UpgradeFacts,
     UpgradeFinding,
     forecast_backups,
@@ -187,7 +188,7 @@ def undo_upgrade(data: Path) -> Result:
     when = "again" if changed else "already"
     lines = [
         f"the database has the schema of version {FLOOR_VERSION} {when}; next: start that version",
-        f"earlier versions do not start on this data; to go back to one, see {GUIDE}#go-back-after-a-migration",
+        f"earlier versions do not start on this data; to go back, see {MIGRATION_GUIDE}#go-back-after-a-migration",
     ]
     return Result(report={"undone": True}, changed=changed, lines=lines)
 

@@ -298,7 +298,9 @@ def _check_rollback_possible(program: str) -> None:
         reason = "the data was migrated" if is_migrated else "the upgrade was finished"
         raise ForbiddenError(
             f"{reason}, so some data may be in formats that version {version} cannot read",
-            f"follow {forecast.GUIDE}#{'go-back-after-a-migration' if is_migrated else 'after-you-have-finished'}",
+            f"follow {forecast.MIGRATION_GUIDE}#go-back-after-a-migration"
+            if is_migrated
+            else f"follow {forecast.GUIDE}#after-you-have-finished",
         )
 
 

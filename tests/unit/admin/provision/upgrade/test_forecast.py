@@ -48,7 +48,7 @@ def test_root_secrets_in_memory_survive_only_a_roll():
 def test_the_commands_for_compose_are_those_of_the_guide():
     assert forecast(ComposeLayout(), 12)["next"] in pages.read_commands("upgrade.md", "With Compose")
     assert forecast(ComposeLayout(), 11)["next"] == " && ".join(
-        pages.read_commands("upgrade.md", "Migrate with Compose")
+        pages.read_commands(pages.OLDER_VERSIONS, "Migrate with Compose")
     )
 
 

@@ -172,7 +172,7 @@ def test_undo_names_the_only_version_that_starts_afterwards(
     assert run_upgrade_command(data, "undo") == ExitStatus.DONE
     printed = capsys.readouterr().out
     assert "the schema of version 0.12 again" in printed
-    assert "upgrade.md#go-back-after-a-migration" in printed
+    assert "breaking-changes.md#go-back-after-a-migration" in printed
 
 
 def test_processes_of_the_old_version_are_named(

@@ -159,7 +159,7 @@ def refuse_roll(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str) -
 def test_an_older_version_is_replaced_only_while_the_services_are_stopped(commands, tmp_path, monkeypatch):
     advice = refuse_roll(tmp_path, monkeypatch, "0.10.0")
     stopping, upgrading, starting = advice.rpartition(": ")[2].split("; ")
-    assert [stopping, upgrading, starting] == pages.read_commands("upgrade.md", "Migrate under systemd")
+    assert [stopping, upgrading, starting] == pages.read_commands(pages.OLDER_VERSIONS, "Migrate under systemd")
     monkeypatch.setattr(sys.modules[__name__], "RUNNING", "")
     assert run_cli(shlex.split(upgrading)[1:]) == 0
     assert "keystead-next" in (tmp_path / "units" / "keystead-coordinator.service").read_text()
