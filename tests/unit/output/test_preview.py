@@ -9,7 +9,7 @@ from keystead.output.preview import Preview, announce_preview
 from tests.acceptance.service import REPOSITORY
 
 TABLE = REPOSITORY / "docs/reference/compatibility.md"
-PREVIEW_ROWS = re.findall(r"^\| \[(.+?)\]\((.+?)[#)].* \| Preview\b", TABLE.read_text(), re.MULTILINE)
+PREVIEW_ROWS = re.findall(r"^\| \[(.+?)\]\((.+?)\).* \| Preview\b", TABLE.read_text(), re.MULTILINE)
 
 
 def test_the_table_of_features_has_the_previews_of_the_program():
@@ -18,7 +18,11 @@ def test_the_table_of_features_has_the_previews_of_the_program():
 
 @pytest.mark.parametrize("guide", [guide for _, guide in PREVIEW_ROWS])
 def test_the_guide_to_a_preview_says_so_in_its_first_lines(guide):
-    first_lines = (TABLE.parent / guide).read_text().splitlines()[:6]
+    """The guide is a page, or the section that the link names."""
+    page, _, anchor = guide.partition("#")
+    lines = (TABLE.parent / page).read_text().splitlines()
+    start = [line.lstrip("# ").lower().replace(" ", "-") for line in lines].index(anchor) if anchor else 0
+    first_lines = lines[start : start + 6]
     assert "[preview]" in " ".join(first_lines)
 
 
