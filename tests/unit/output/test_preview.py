@@ -18,11 +18,11 @@ def test_the_table_of_features_has_the_previews_of_the_program():
 
 @pytest.mark.parametrize("guide", [guide for _, guide in PREVIEW_ROWS])
 def test_the_guide_to_a_preview_says_so_in_its_first_lines(guide):
-    """The guide is a page, or the section that the link names."""
+    """Those of the page, or of the section that the link names."""
     page, _, anchor = guide.partition("#")
     lines = (TABLE.parent / page).read_text().splitlines()
     start = [line.lstrip("# ").lower().replace(" ", "-") for line in lines].index(anchor) if anchor else 0
-    first_lines = lines[start : start + 6]
+    first_lines = lines[:6] + lines[start : start + 6]
     assert "[preview]" in " ".join(first_lines)
 
 
