@@ -14,12 +14,11 @@ from tests.programs import require_program
 PAGE = "docs/how-to/routine.md"
 TIMERS_HEADING = "2. Let timers run them"
 PREPARATION = (
-    "cp keystead-data/operator/operator_key .",
-    "keystead domain request --sign-with operator_key change-parameters --retirement 1s",
+    "keystead domain request --sign-with keystead-data/operator/operator_key change-parameters --retirement 1s",
     "keystead key create orders",
     "keystead backup setup --to {target} --recovery-key recovery.key",
     "keystead backup drill --recovery-key recovery.key",
-    "mkdir safe run && mv recovery.key safe",
+    "mkdir run && mv recovery.key {safe}",
 )
 
 
@@ -29,11 +28,12 @@ def read_units() -> dict[str, str]:
     return dict(zip(parts[::2], parts[1::2], strict=True))
 
 
-def adapt_to_trial(command: str) -> str:
+def adapt_to_trial(command: str, safe: Path) -> str:
     """Act on this computer, take the recovery key from the safe, and answer the question."""
     if "backup drill" in command:
-        command = f"cp safe/recovery.key run && {command}"
+        command = f"cp {safe}/recovery.key run && {command}"
     local = command.replace(" --via root@keys.example", "").replace(" /run/", " run/")
+    local = local.replace("--key operator_key", "--key keystead-data/operator/operator_key")
     return local.replace("shred finish", "shred finish --yes")
 
 
@@ -55,12 +55,12 @@ def test_the_timers_run_the_checks_of_the_first_step() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_the_routine_prints_what_it_shows(tmp_path: Path, other_disk: Path) -> None:
-    data = tmp_path / "keystead-data"
+def test_the_routine_prints_what_it_shows(tmp_path: Path, other_disk: Path, tmp_path_factory) -> None:
+    data, safe = tmp_path / "keystead-data", tmp_path_factory.mktemp("safe")
     with running_keystead(data):
         pass
     change_settings(data, overrides={"coordinator": {"rotation_settle": 5}})
-    preparation = [(command.format(target=other_disk), []) for command in PREPARATION]
-    steps = [(adapt_to_trial(command), shown) for command, shown in read_transcript_steps(PAGE)]
+    preparation = [(command.format(target=other_disk, safe=safe), []) for command in PREPARATION]
+    steps = [(adapt_to_trial(command, safe), shown) for command, shown in read_transcript_steps(PAGE)]
     with running_keystead(data):
         run_transcript([*preparation, *steps], tmp_path)
