@@ -25,15 +25,16 @@ from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, get_outcome, wait_un
 from tests.acceptance.service import query_repository, run_keystead_command, running_keystead
 from tests.hosts import pages
 
-PAGE = "incidents.md"
+PAGES = "incidents*.md"
+"""The guide for one host, and its differences elsewhere. They share no heading."""
 _KEY_TABLES = ("domain_keys", "keys", "key_tokens", "key_attachments", "journal", "journal_pending")
 
 
 def read_step(heading: str) -> list[str]:
     """Return the commands under the heading that begins like this."""
-    text = (pages.REPOSITORY / "docs/how-to" / PAGE).read_text()
+    text = "".join(path.read_text() for path in (pages.REPOSITORY / "docs/how-to").glob(PAGES))
     (whole,) = [line.lstrip("# ") for line in text.splitlines() if line.lstrip("#").startswith(f" {heading}")]
-    return pages.read_commands(PAGE, whole)
+    return pages.read_commands(PAGES, whole)
 
 
 class Report:

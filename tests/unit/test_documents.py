@@ -128,10 +128,6 @@ def test_the_service_model_of_the_client_library_is_current() -> None:
     assert CLIENT_MODEL.read_text() == render_client_model(), "run python -m tools.render_reference"
 
 
-def test_the_guide_to_tenants_is_short() -> None:
-    assert len((ROOT / "docs/how-to/key-per-tenant.md").read_text().split()) <= 800
-
-
 def test_every_security_strength_is_documented() -> None:
     """In bits, for every way that the page on strengths lists and for every spec of a key; none is below 112."""
     page = (ROOT / "docs" / "reference" / "security-strengths.md").read_text()

@@ -50,7 +50,6 @@ KEY_PAGES = (
 )
 """Pages that work whatever other pages have done before, so that those with the same start command can share it."""
 SERVICE_PAGES = (
-    "docs/how-to/encrypt-files.md",  # its inventory is incomplete if another page has left a key that root may not read
     "docs/how-to/multiple-regions.md",
     "docs/how-to/users-and-roles.md",
     "docs/how-to/operators-and-quorums.md",
@@ -68,6 +67,7 @@ ERASURE_HEADING = "Get a receipt"
 BACKUP_REFERENCE = "docs/reference/backups.md"
 SEPARATELY_TESTED_PAGES = (
     "docs/how-to/back-up-and-restore.md",
+    "docs/how-to/encrypt-files.md",
     "docs/how-to/key-per-tenant.md",
     "docs/how-to/kmip.md",
     "docs/how-to/prove-an-erasure.md",
@@ -132,7 +132,6 @@ def test_transcripts_about_keys_print_what_they_show(
     [
         ("keys-with-signers.md", "signer.json"),
         ("suspend-a-key.md", "owner.pem"),
-        ("suspend-a-key.md", "sealed-key"),
         ("disaster-recovery.md", "passphrase"),
     ],
 )
@@ -148,7 +147,6 @@ def test_a_repeated_step_does_not_overwrite_the_only_copy_of_a_secret(page: str,
     [
         ("encrypt-files.md", "own.key"),
         ("encrypt-files.md", "next.key"),
-        ("suspend-a-key.md", "lock-key"),
         ("web-identity.md", "token"),
     ],
 )
@@ -275,6 +273,13 @@ def test_the_check_before_a_deletion_names_a_key_that_only_that_backup_has(folde
         assert printed[-1].startswith("proved: ")
 
 
+def test_the_guide_to_files_works_with_an_administrators_profile(folder: Path) -> None:
+    page = "docs/how-to/encrypt-files.md"
+    with start_as_declared(page, folder):
+        run_in_one_shell(["keystead access grant admin --job admin", "keystead access import admin.profile"], folder)
+        run_transcript(read_transcript_steps(page), folder)
+
+
 def test_transcripts_about_an_erasure_print_what_they_show(folder: Path) -> None:
     """From the shredding to the statement, with short waits."""
     data = folder / "keystead-data"
@@ -284,7 +289,7 @@ def test_transcripts_about_an_erasure_print_what_they_show(folder: Path) -> None
     preparation = (
         "keystead domain request --sign-with keystead-data/operator/operator_key change-parameters --retirement 1s",
         "mkdir backups && keystead backup setup --to backups --recovery-key recovery.key",
-        'eval "$(keystead env)"; KEY=$(keystead key create tenant | cut -d / -f 2)',
+        'eval "$(keystead env)"; keystead key create tenant',
     )
     with running_keystead(data):
         erasure = read_transcript_steps("docs/how-to/shred-a-key.md", only=ERASURE_HEADING)

@@ -22,6 +22,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 PAGE = "examples/README.md"
 GUIDE = "docs/how-to/key-per-tenant.md"
+PRODUCTION_OPTION = re.compile(r" (--output \S+|--via \S+|--key operator_key)")
+"""What the guide says to leave out without a host."""
 READ_CARD = """
 import keystead_client, pathlib
 blob = pathlib.Path("card.enc").read_bytes()
@@ -69,8 +71,9 @@ def test_the_guide_leads_from_sign_up_to_a_verified_statement(folder: Path) -> N
     for name, source in programs:
         (folder / name).write_text(source)
     (folder / "read.py").write_text(READ_CARD)
-    steps = read_transcript_steps(GUIDE)
-    steps += [("AWS_PROFILE=shop python read.py", ["NoKeyError"]), ("grep -c -F -f acme.arn erasure.txt", ["1"])]
+    steps = [(command, []) for command in pages.read_commands(GUIDE, "Try it without a host")]
+    steps += [(PRODUCTION_OPTION.sub("", command), shown) for command, shown in read_transcript_steps(GUIDE)]
+    steps += [("AWS_PROFILE=shop python read.py", ["NoKeyError"])]
     with start_as_declared(GUIDE, folder) as service:
         service.stop()
     remove_delay_before_retirement(service.data)

@@ -177,7 +177,8 @@ def show_that_rotations_are_not_enough(host: Host, copy: KeptCopy, stolen: dict[
 def follow_procedure(host: Host, old_key_id: str) -> None:
     # Without the slash, cp would copy the link and not the target.
     values = {"NAME": "leaver", "OLD_KEY_ID": old_key_id, "START": host.exposed_at, "/mnt/backup": "backups/"}
-    (host.folder / pages.find_inline_code(incident.PAGE, "1. End the access", "keystead-data/")).unlink()
+    differences = "Incidents on several hosts, Compose or Kubernetes"
+    (host.folder / pages.find_inline_code(incident.PAGES, differences, "keystead-data/")).unlink()
     host.type(pages.substitute("\n".join((*read_step("1."), *read_step("2."))), values))
     host.require_left("recovery-key")
 

@@ -139,7 +139,8 @@ def _refuse_key_of_one_host(record: Sequence[str], request: Request, evidence: E
         raise ForbiddenError(
             f"nothing was changed, because another host has a newer recovery key{names}, "
             "and a restore needs one for all",
-            "give --recovery-key that key, as in docs/how-to/incidents.md#the-recovery-key-of-several-hosts. "
+            "give --recovery-key that key, as in "
+            "docs/how-to/incidents-in-clusters.md#the-recovery-key-of-several-hosts. "
             f"To start again with another key on every host, {request.override}",
         )
 
