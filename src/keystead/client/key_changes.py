@@ -320,7 +320,7 @@ def allow_action(options: ConnectionOptions, key: str, action: str) -> Result:
 
 def shred_key(options: ConnectionOptions, key: str, *, confirmed: bool) -> Result:
     """Destroy a key permanently, after asking the user to confirm."""
-    step = f"to make that final and get the receipt, run on the host: {format_command('shred', 'finish')}"
+    step = f"to make that final and get the receipt, an operator runs: {format_command('shred', 'finish')}"
     with connect(options) as client, explain_missing_key(client, key):
         key_id, is_live = resolve_key(client, key), True
         try:

@@ -97,8 +97,8 @@ def undelete_key(options: ConnectionOptions, key: str) -> Result:
 
 def _suggest_quorum(key: str) -> str:
     advice = (
-        "after disuse, a restore or a clock jump, it may only be held: "
-        f"on the host, {format_command('status')} lists held keys, and how to revive them; "
+        "after disuse, a restore or a clock jump, it may be refused without being destroyed: "
+        f"on the host, {format_command('status')} lists such keys, and how to revive them; "
         "if it was deleted in the last 30 days and not shredded, a quorum of operators can undo that on the host"
     )
     if ALIAS_PREFIX not in expand_key_name(key):

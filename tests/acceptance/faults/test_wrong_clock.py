@@ -26,7 +26,7 @@ def run(data, *words, status=ExitStatus.DONE):
 def find_hold(data):
     """Return the failed check that names held keys; empty if there is none."""
     report = json.loads(run_keystead_command("status", "--check", "--json", "--data", str(data)).stdout)
-    return "".join(check for check in report["failed_checks"] if "but held" in check)
+    return "".join(check for check in report["failed_checks"] if "but not destroyed yet" in check)
 
 
 @contextmanager

@@ -75,14 +75,14 @@ def test_a_reverted_host_shreds_nothing_while_its_backup_target_is_not_mounted(t
         with running_keystead(data) as service:
             wait_until(
                 lambda: (
-                    f"its continuous backup, so these keys or their imported material are due, but held: {key}"
+                    f"backup, so these keys or their imported material are due, but not destroyed yet: {key}"
                     in " ".join(read_status().split())
                 )
             )
             (tmp_path / "unmounted").rename(target)
             wait_until(lambda: key in run_keystead_command("repository", "losses", "--data", str(data)).stdout)
             run("repository", "accept-loss", "--yes", "--data", data)
-            assert "is held after a loss of changes until" in run(
+            assert "because a loss of changes may have revived its rule" in run(
                 "repository", "confirm-clock", "--yes", "--data", data
             )
             assert "keys_ended" not in service.read_logs()

@@ -88,7 +88,7 @@ def test_a_deletion_that_was_held_for_weeks_is_undone_with_a_signers_consent(tmp
             assert "not destroyed yet" in revocation.stderr
 
             assert get_outcome(owner.encrypt, KeyId="alias/payroll", Plaintext=b"x") == "NotFoundException"
-            wait_until(lambda: f"{key} is held or pending deletion, but a client asked for it" in read_status())
+            wait_until(lambda: f"{key} waits to be destroyed, but a client asked for it" in read_status())
             assert f"aws kms cancel-key-deletion --key-id {key}" in read_status()
             who = re.findall(f"to see who: keystead (.+{key}.*)", read_status())[0].split()
             wait_until(lambda: "owner" in run_keystead_command(*who).stdout)

@@ -57,17 +57,17 @@ def test_unused_keys_are_named_and_held_until_they_are_revived_or_shredded(tmp_p
             question = run("repository", "confirm-clock", "--data", data, status=ExitStatus.REFUSED)
             run(*re.findall("its owner runs: keystead (.+)", question)[0].split())
             wait_until(lambda: deleted not in read_status())
-            assert "stays held until its hold ends if it is unused" in read_status()
+            assert "apart from keys for which status shows a later date" in read_status()
             confirmation = ("repository", "confirm-clock", "--yes", "--data", data)
             assert "no key waits" not in run(*confirmation)
             assert "no key waits for this confirmation" in run(*confirmation)
 
-            wait_until(lambda: read_status().count("is held as unused until") == 2)
+            wait_until(lambda: read_status().count("because it may only have been idle") == 2)
             due = json.loads(run("key", "show", soon, "--json"))["shredding_due"]
             assert f"{soon} will be refused from {due}" in read_status()
             shown = run("key", "show", idle)
             (refused,), (marked,) = re.findall(r"shredding due +(\S+)", shown), re.findall(r"least until +(\S+)", shown)
-            assert f"{idle} has been refused since {refused}, and is held as unused until {marked}" in read_status()
+            assert f"{idle} has been refused since {refused}, but is not destroyed before {marked}" in read_status()
             assert "held" not in run_keystead_command("status", "--check", "--data", str(data)).stdout
             finish = ("shred", "finish", "--yes", "--no-wait", "--output", tmp_path / "receipts", "--data", data)
             assert f"{idle} has been refused" in run(*finish, status=ExitStatus.WAITING)
@@ -78,4 +78,4 @@ def test_unused_keys_are_named_and_held_until_they_are_revived_or_shredded(tmp_p
             assert far.decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"
 
             run("key", "shred", idle, "--yes")
-            wait_until(lambda: "held as unused" not in read_status())
+            wait_until(lambda: "may only have been idle" not in read_status())

@@ -201,7 +201,7 @@ def _write_receipt(run: drop.Run, domain: DomainDirectory, erasure: Erasure, sto
     version = receipts.find_version_of_last_drop(body, state)
     status = "SHRED_PENDING" if holders else "SHRED_COMPLETE"
     run.outcome.receipts.append(WrittenReceipt(erasure.key, erasure.names, file, status, version))
-    advice = f"record that the old sealing keys of {', '.join(holders)} are destroyed; "
+    advice = f"record that {', '.join(holders)} can no longer decrypt the old domain key; "
     advice += shred_receipts.OUTSTANDING_KEYS_ADVICE
     if not holders:
         shred_receipts.keep_receipt(erasure.key, encoded)

@@ -27,7 +27,7 @@ _REMAINING_COPIES: Final = (
     "are deleted; the modules' root secrets of that time open them"
 )
 _RENEWAL_STEPS: Final = {
-    WayKind.RECOVERY_MEMBER: "renew the sealing key of {names} afterwards; see docs/how-to/disaster-recovery.md",
+    WayKind.RECOVERY_MEMBER: "renew the recovery member {names} afterwards; see docs/how-to/disaster-recovery.md",
     WayKind.HSM: "back up the HSMs of {names} again afterwards, because their earlier backups open no later backup of "
     "Keystead. Then destroy those, which still open the erased keys",
     WayKind.ROOT_SECRET_FILES: "if you keep a separate copy of the {files} files of {names}, copy them again "

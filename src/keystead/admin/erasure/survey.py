@@ -205,12 +205,14 @@ async def describe_held_keys(database: Database) -> list[str]:
     record = await held_keys.read_clock_record(database)
     now = HostClock().now()
     if record is None or not found.checked or record.held.gaps != record.history.observe(now).gaps:
-        return ["wait until the coordinator has examined all keys, because some may be held"]
+        return ["wait until the coordinator has examined all keys, because some may be due"]
     overdue = endings.select_overdue(found, now)
     lines = endings.describe_endings(overdue, now)
     # The endings omit expired material, and name only the first keys that are pending deletion.
     others = record.held.named.keys() - {ending.key for ending in overdue.named}
-    reason = "because of skipped time" if record.held.gaps else "until the host is compared with its continuous backup"
-    lines += [f"{key} or its imported material is due, but held {reason}" for key in sorted(others)]
+    reason = (
+        "until the clock is confirmed" if record.held.gaps else "until the host is compared with its continuous backup"
+    )
+    lines += [f"{key} or its imported material is due, but is not destroyed {reason}" for key in sorted(others)]
     advice = f"have its owner shred it, or see what it waits for and how to revive it: {format_command('status')}"
     return [f"{line}; {advice}" for line in lines]

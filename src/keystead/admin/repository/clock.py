@@ -58,12 +58,13 @@ class ClockReport(msgspec.Struct, frozen=True):
                 cause = "because of a restore or a loss of changes"
                 reasons.append(f"{cause}, nothing is destroyed yet that became due {period}")
             else:
-                reasons.append(f"downtime or a jump of the clock has skipped time {period}")
+                reasons.append(f"downtime or a jump of the clock covers the time {period}")
         if self.awaits_backup:
             reasons.append("no key ends or rotates until the leading host is compared with its continuous backup")
         text = f"in {self.region}, {', and '.join(reasons)}"
         if self.held_count:
-            text += f", so these keys or their imported material are due, but held: {', '.join(self.held_keys)}"
+            keys = ", ".join(self.held_keys)
+            text += f", so these keys or their imported material are due, but not destroyed yet: {keys}"
         if unnamed := self.held_count - len(self.held_keys):
             text += f" and {unnamed} more (key_held in the coordinator's log)"
         return text if self.is_complete else f"{text} (the coordinator has not examined all keys yet)"
@@ -79,8 +80,7 @@ def suggest_next_step(report: ClockReport, data: Path) -> str:
     rescue = endings.suggest_revival(data) if report.has_revivable_key else "have the owners import the material again"
     return (
         f"{repair} (docs/how-to/wrong-clock.md). Otherwise {rescue}; "
-        "then destroy the rest (a key stays held until its hold ends if it is unused, "
-        f"or if its shredding rule is older than a loss or a restore): {confirmation}"
+        f"then destroy the rest, apart from keys for which status shows a later date: {confirmation}"
     )
 
 
@@ -125,7 +125,7 @@ def confirm_clock(data: Path, *, yes: bool) -> Result:
                 lines += [report.describe(), *endings.describe_endings(found, HostClock().now())]
         if not any(report.held_count for report in reports):
             status = format_command("status", data=data)
-            lines.append(f"no key waits for this confirmation; {status} lists those that are held until a date")
+            lines.append(f"no key waits for this confirmation; {status} lists those that wait until a date")
         print_message(f"this host's clock says {format_time(HostClock().now())}", *lines)
         require_yes("Is the clock right, and may all keys, material and backups that are due be destroyed?", yes=yes)
         for directory in regions:
@@ -136,7 +136,7 @@ def confirm_clock(data: Path, *, yes: bool) -> Result:
     if not (changed or reports):
         return Result(report={"confirmed": []}, changed=False, lines=["nothing waits for a confirmation of the clock"])
     verdict = (
-        "the clock is confirmed: whatever is due will be destroyed. A key that status lists as held until a date "
+        "the clock is confirmed: whatever is due will be destroyed. A key that status lists with a later date "
         "is kept until then"
     )
     return Result(report={"confirmed": reports}, changed=True, lines=[verdict])

@@ -64,23 +64,24 @@ def _describe_ending(ending: Ending, now: int) -> str:
         return f"{ending.key} is suspended; only the file or private key of that suspension reinstates it"
     if ending.kind == "requested":
         callers = format_remote_command("key", "who", ending.key)
-        return f"{ending.key} is held or pending deletion, but a client asked for it at {date}; to see who: {callers}"
+        return f"{ending.key} waits to be destroyed, but a client asked for it at {date}; to see who: {callers}"
     if ending.kind == "expiring":
         return f"{ending.key} has imported material that is valid until {date}; to keep it, its owner imports it again"
     return _describe_destruction(ending, date, now)
 
 
 def _describe_destruction(ending: Ending, date: str, now: int) -> str:
-    reason = "after a loss of changes" if ending.may_be_outdated else "as unused"
+    reason = "a loss of changes may have revived its rule" if ending.may_be_outdated else "it may only have been idle"
     if 0 < ending.due <= now:
-        hold = f"held {reason} until {format_time(ending.held_until)}" if ending.held_until else "not destroyed yet"
+        hold = f"before {format_time(ending.held_until)}, because {reason}" if ending.held_until else "yet"
         consent = f"; before a revival, one of its signers runs: aws kms cancel-key-deletion --key-id {ending.key}"
-        return f"{ending.key} has been refused since {date}, and is {hold}{consent if ending.has_signers else ''}"
+        state = f"{ending.key} has been refused since {date}, but is not destroyed {hold}"
+        return state + consent if ending.has_signers else state
     if ending.kind == "pending deletion":
         cancellation = format_remote_command("key", "undelete", ending.key)
         return f"{ending.key} is pending deletion until {date}; to keep it, its owner runs: {cancellation}"
     if ending.held_until and ending.may_be_outdated:
-        return f"{ending.key} will be refused from {date} and held {reason}, unless its shredding rule is deleted"
+        return f"{ending.key} will be refused from {date}, unless its shredding rule is deleted; {reason}"
     if ending.held_until:
         return f"{ending.key} will be refused from {date}, unless it is used or its shredding rule is deleted"
     return f"{ending.key} will be shredded at {date}, unless its shredding rule is deleted"

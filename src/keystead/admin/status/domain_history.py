@@ -46,7 +46,7 @@ def find_risks(state: DomainState, size: HistorySize, data: Path) -> Iterator[Fi
         what = f"{len(state.retired_key_ids)} retired domain keys have not been dropped"
         yield Finding("many-retired-keys", Severity.NOTE, what, drop)
     if is_bounded and not state.parameters.has_salted_branch_ids:
-        what = "branch IDs are not salted, so a restored domain can repeat a drop, and match that drop's receipts"
+        what = "a restored copy of the domain could repeat a drop, and then match that drop's receipts"
         yield Finding("branch-ids-not-salted", Severity.WARNING, what, _advise_switch(data, "--salted-branch-ids"))
     if size.has_large_permanent_part:
         what = f"{usage}, and much of it can never be pruned"
