@@ -14,11 +14,13 @@ from types import TracebackType
 from typing import Final
 
 from keystead.bootstrap import ServiceName
+from keystead.primitives import presence
 
 _OBJECTS_BEFORE_FIRST_COLLECTION: Final = 300_000
 """More than the modules of a command have. They are never garbage, and to scan them takes a tenth of its time."""
 _SYSTEM_AUTHORITY_FILES: Final = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt")
 """Where Debian's and Red Hat's families of systems list the certificate authorities that they trust."""
+_GENERATED_FILES: Final = Path("/etc/keystead")
 _INHERITED_PYTHON_VARIABLES: Final = frozenset(
     {
         # Where the program is.
@@ -86,6 +88,12 @@ def _restart_without_foreign_settings() -> None:
         os.execve(sys.executable, sys.orig_argv, environment | {"PYTHON_JIT": "0"})  # noqa: S606 - the same program
 
 
+def locate_applied_file(config: Path) -> Path:
+    """Return a generated file as it was written. After a reboot, Compose runs nothing that could undo an edit."""
+    copy = _GENERATED_FILES / "applied" / config.name
+    return copy if config.parent == _GENERATED_FILES and presence.exists(copy) else config
+
+
 def _run_on_linux() -> int:
     if sys.argv[1:2] in (["serve"], ["open-backup-keys"]):
         _restart_without_foreign_settings()
@@ -96,13 +104,14 @@ def _run_on_linux() -> int:
             gc.disable()  # until the service is running: importing modules creates no garbage
             from keystead.bootstrap.runtime.launch import run_service  # noqa: PLC0415
 
-            return run_service(service, Path(config), *map(int, supervisor))
-        case ["supervise", plan, watchdog, *restart_flag]:
+            return run_service(service, locate_applied_file(Path(config)), *map(int, supervisor))
+        case ["supervise", watchdog, *restart_flag]:
             gc.disable()  # as above
             from keystead.bootstrap.supervisor.main import supervise  # noqa: PLC0415
+            from keystead.bootstrap.supervisor.watchdog import PLAN_VARIABLE  # noqa: PLC0415
 
             gc.freeze()
-            return supervise(plan, int(watchdog), is_restart=bool(restart_flag))
+            return supervise(os.environ.pop(PLAN_VARIABLE, ""), int(watchdog), is_restart=bool(restart_flag))
         case ["open-backup-keys"]:
             from keystead.bootstrap.backup_proof import run  # noqa: PLC0415
 
@@ -118,7 +127,8 @@ def _run_on_linux() -> int:
             from keystead.host.terminal import print_lines  # noqa: PLC0415
 
             with suppress(OperatorError):  # the full CLI below repeats the check and prints the error
-                result = probe_service(Path(config), live="--live" in option, newest_domain="--newest-domain" in option)
+                file = locate_applied_file(Path(config))
+                result = probe_service(file, live="--live" in option, newest_domain="--newest-domain" in option)
                 print_lines(*map(str, result.lines))
                 return result.status
         case ["up", *options] if not {"-h", "--help"} & {*options}:

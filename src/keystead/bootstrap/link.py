@@ -23,6 +23,7 @@ from keystead.core.protocols import links
 from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.config import other_hosts, shared_fields
+from keystead.host.config.production import APPLIED_DIRECTORY
 from keystead.host.config.schema import LinkConfiguration
 from keystead.host.config.toml_io import dump, load
 from keystead.host.listener import bind_listener
@@ -71,7 +72,7 @@ async def _serve(config: Path, configuration: LinkConfiguration, key: OperatorKe
     listener = bind_listener(configuration.host, configuration.port, "choose another host or port in the configuration")
     readiness = ReadinessTracker(clock)
     server = LinkServer(listener, trust, configuration.offers, documents, readiness, log)
-    server.reports[links.SETTINGS_SERVICE_NAME] = partial(_summarize_settings, config.parent)
+    server.reports[links.SETTINGS_SERVICE_NAME] = partial(_summarize_settings, config)
     network = UnixNetwork(group_may_connect=configuration.group_may_connect)
     readiness_listeners: list[Listener] = []
     contacts = None
@@ -149,8 +150,9 @@ async def _serve_probes(
         yield
 
 
-async def _summarize_settings(directory: Path) -> MonitoringReport:
-    return shared_fields.summarize_settings(directory)
+async def _summarize_settings(config: Path) -> MonitoringReport:
+    is_copy = config.parent.name == APPLIED_DIRECTORY
+    return shared_fields.summarize_settings(config.parents[1] if is_copy else config.parent)
 
 
 class PeerHostList:

@@ -135,10 +135,10 @@ class StartupPlan(HostSettings, frozen=True, kw_only=True):
         return list_region_directories(self.regions)
 
     def to_json(self) -> str:
-        """Serialize the plan as a command-line argument."""
+        """Serialize the plan for the supervisor."""
         return msgspec.json.encode(self, enc_hook=str).decode()  # paths
 
     @classmethod
     def from_json(cls, argument: str) -> StartupPlan:
-        """Parse a plan from a command-line argument."""
+        """Parse the result of ``to_json``."""
         return msgspec.json.decode(argument, type=cls, dec_hook=lambda kind, value: kind(value))

@@ -160,3 +160,15 @@ def test_apply_restarts_what_must_restart_and_returns_if_that_fails(tmp_path):
 
         change_settings(data, storage_port=1)
         assert run("host", "apply").returncode == ExitStatus.WAITING
+
+
+@pytest.mark.real_processes
+def test_the_url_of_a_webhook_is_in_no_command_line(tmp_path):
+    data = tmp_path / "data"
+    with running_keystead(data):
+        pass
+    file = data / "keystead.toml"
+    file.write_text(f'{file.read_text()}[overrides.coordinator]\nnotify = ["http://127.0.0.1:1/hook-password"]\n')
+    with running_keystead(data) as service:
+        assert read_setting(data, "coordinator", "notify")
+        assert "hook-password" not in "".join([*service.lines, *service.find_process("supervise").cmdline()])

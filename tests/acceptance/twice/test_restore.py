@@ -46,6 +46,11 @@ def test_a_rehearsal_becomes_the_original_and_passes_the_check(tmp_path, other_d
         assert not read_applied_settings(restored).audit_archives
         assert list_files(other_disk, archive) == before
 
+        unmounted = archive.rename(tmp_path / "unmounted")
+        early = run("restore", "--finish", *key_option, "--take-over")
+        assert (early.returncode, f"cannot use {archive}" in early.stderr) == (ExitStatus.WAITING, True), early.stderr
+        unmounted.rename(archive)
+
         run_twice(run, "restore", "--finish", *key_option, "--take-over")
         check = run("status", "--check", "--json")
         failed = json.loads(check.stdout)["failed_checks"]

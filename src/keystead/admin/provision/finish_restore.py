@@ -20,6 +20,7 @@ from keystead.admin.backup.settings import inheritance, setup
 from keystead.admin.backup.settings.applied import back_up_settings
 from keystead.admin.cluster.pod_directory import Directory, call_at
 from keystead.admin.provision import up_settings
+from keystead.admin.provision.setup import archive_directories
 from keystead.admin.provision.up_options import read_file
 from keystead.admin.repository.restored_clock import confirm_if_harmless
 from keystead.backup.full.create import require_installation
@@ -247,6 +248,10 @@ def _use_audit_archives(data: Path, dialog: Dialog) -> list[str]:
     """Put the original's archives into the settings, and return what keeps them from taking effect."""
     supervised.release_held_settings(data)
     archives = read_file(data.resolve()).audit_archives
+    try:
+        archive_directories.require_mounted(archives, Path("/"))
+    except UnreachableError as error:
+        return [f"{error.problem}; {error.next_step}, or change audit_archives in keystead.toml"]
     if archives == up_settings.require_applied_settings(data).audit_archives:
         return []
     result = up_settings.apply_settings(data, dialog)

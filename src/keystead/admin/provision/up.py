@@ -143,7 +143,7 @@ def _run_watchdog(plan: StartupPlan) -> tuple[int, bool]:
     """Return the exit status, and whether the start has failed."""
     servers = (plan, plan.storage_service, plan.identity_service, *select_tls_servers(plan).values())
     inherited = tuple(server.listener for server in servers if server is not None and server.listener is not None)
-    watchdog = Watchdog((SUPERVISE_COMMAND, plan.to_json()), inherited, terminal.try_print_message)
+    watchdog = Watchdog((SUPERVISE_COMMAND,), inherited, terminal.try_print_message, plan.to_json())
     return watchdog.run(), watchdog.has_failed_to_start
 
 

@@ -81,7 +81,7 @@ def _read_values(data: Path, settings: SupervisedSettings) -> tuple[dict[Setting
 
 def _is_held(path: SettingPath) -> bool:
     """Whether a setting names a place outside the host, to which a rehearsal must not write."""
-    return path[-1] in {"audit_archives", "destinations", "object_store"}
+    return path in {("audit_archives",), ("object_store",)}
 
 
 def write_restored_file(directory: Path, data: Path | None = None) -> None:

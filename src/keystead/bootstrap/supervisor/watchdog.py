@@ -33,6 +33,8 @@ READY_STATUS_BYTE: Final = b"+"
 """Keys are usable. From now on the supervisor is always restarted."""
 SUPERVISOR_RESTARTED_ARGUMENT: Final = "again"
 """The last argument of a supervisor that is restarted after Keystead was ready."""
+PLAN_VARIABLE: Final = "KEYSTEAD_PLAN"
+"""Not an argument, because every user can read those, and the URL of a webhook often contains its password."""
 ORPHAN_EXIT_TIMEOUT_SECONDS: Final = 5.0
 """How long to wait for the children of a dead supervisor to exit."""
 _ORPHAN_POLL_SECONDS: Final = 0.005
@@ -43,13 +45,16 @@ _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 class Watchdog:
     """Runs one child process until it exits cleanly, and restarts it when it crashes."""
 
-    def __init__(self, arguments: Sequence[str], inherited: tuple[int, ...], report: Callable[[str], None]) -> None:
+    def __init__(
+        self, arguments: Sequence[str], inherited: tuple[int, ...], report: Callable[[str], None], plan: str = ""
+    ) -> None:
         """Create a watchdog. ``arguments`` follow ``python -m keystead``; the child inherits the descriptors.
 
         The child gets one more argument, the file descriptor for READY_STATUS_BYTE.
-        ``report`` must not raise.
+        ``report`` must not raise. The child finds ``plan`` in PLAN_VARIABLE.
         """
         self._arguments = arguments
+        self._plan = plan
         self._inherited = inherited
         self._report = report
         self._child: subprocess.Popen[bytes] | None = None
@@ -138,6 +143,7 @@ class Watchdog:
                 *([SUPERVISOR_RESTARTED_ARGUMENT] if self._was_ready else []),
             ],
             stdin=subprocess.DEVNULL,
+            env=os.environ | {PLAN_VARIABLE: self._plan},
             pass_fds=(*self._inherited, self._write_end),
             preexec_fn=partial(set_parent_death_signal, signal.SIGTERM, os.getpid()),  # noqa: PLW1509  # one thread only
             process_group=0,

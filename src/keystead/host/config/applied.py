@@ -1,11 +1,14 @@
 """The record of a host's last applied settings, and the files that were generated from them.
 
 The directory ``applied``, beside the generated files, has the settings and a copy of each file as it was written. A
-file that differs from its copy was edited. Units run this module before a service starts, to save such an edit aside.
+file that differs from its copy was edited. Units run this module before a service starts, to save such an edit aside,
+and to undo a change of settings that was interrupted.
 """
 
+import fcntl
 import tomllib
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -22,6 +25,8 @@ from keystead.host.system import HostDisk
 from keystead.primitives import presence
 
 RECORD_FILE: Final = "settings.json"
+_UNFINISHED_FILE: Final = "unfinished"
+"""Names the services that a change of settings restarts. The command locks it while it runs."""
 _SAVED_MARK: Final = ".edited-"
 _HEADER: Final = f"# Generated from {SETTINGS_FILE}. Change settings there: a start saves an edit of this file aside.\n"
 
@@ -104,12 +109,70 @@ def format_generated_file(configuration: msgspec.Struct) -> bytes:
 def write_generated_files(generated: Path, configurations: Mapping[str, msgspec.Struct | None]) -> None:
     """Write the files of these services, after saving any edit aside. None removes a service's file."""
     restore_edited_files(generated)
+    _write_files(generated, configurations)
+
+
+def _write_files(generated: Path, configurations: Mapping[str, msgspec.Struct | None]) -> None:
     for name, configuration in configurations.items():
         for disk in (_open_copies(generated), HostDisk(generated, public=True)):
             if configuration is None:
                 disk.unlink(f"{name}.toml")
             elif disk.read(f"{name}.toml") != (content := format_generated_file(configuration)):
                 disk.write(f"{name}.toml", content)
+
+
+def build_files(generated: Path, settings: production.ProductionSettings) -> dict[str, msgspec.Struct | None]:
+    """Return what ``write_generated_files`` needs to leave a production host with the files of these settings only."""
+    former = dict.fromkeys(copy.stem for copy in presence.glob(generated / APPLIED_DIRECTORY, "*.toml"))
+    return former | production.build_configurations(settings)
+
+
+@contextmanager
+def try_files(generated: Path, services: Iterable[str]) -> Iterator[None]:
+    """Let services start with files that are ahead of the record, but only during the block.
+
+    Call ``end_change`` once every service runs with the recorded settings.
+    """
+    _open_copies(generated)
+    private = HostDisk(generated / APPLIED_DIRECTORY)  # or any user could hold the lock
+    private.write(_UNFINISHED_FILE, " ".join(services).encode())
+    with (generated / APPLIED_DIRECTORY / _UNFINISHED_FILE).open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
+
+
+def end_change(generated: Path) -> None:
+    """Record that no service runs with other settings than the applied ones."""
+    HostDisk(generated / APPLIED_DIRECTORY).unlink(_UNFINISHED_FILE)
+
+
+def has_unfinished_change(generated: Path) -> bool:
+    """Whether a change of settings is going on, or was interrupted."""
+    return presence.exists(generated / APPLIED_DIRECTORY / _UNFINISHED_FILE)
+
+
+def list_unfinished_services(generated: Path) -> list[str]:
+    """Return the services that an interrupted change may have left running with its settings."""
+    return (HostDisk(generated / APPLIED_DIRECTORY).read(_UNFINISHED_FILE) or b"").decode().split()
+
+
+def prepare_start(generated: Path) -> None:
+    """Give a production host the files of its applied settings, unless a command is trying others right now."""
+    restore_edited_files(generated)
+    if not has_unfinished_change(generated):
+        return
+    with (generated / APPLIED_DIRECTORY / _UNFINISHED_FILE).open() as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return
+        copies = _open_copies(generated)
+        copies.lock(wait=True)  # all units start at once
+        try:
+            if settings := read_record(generated, production.ProductionSettings):
+                _write_files(generated, build_files(generated, settings))
+        finally:
+            copies.unlock()
 
 
 def _open_copies(generated: Path) -> HostDisk:
@@ -194,4 +257,4 @@ def _read_fields(file: Path) -> dict[str, Any] | None:
 
 
 if __name__ == "__main__":
-    restore_edited_files(production.CONFIGURATION_DIRECTORY)
+    prepare_start(production.CONFIGURATION_DIRECTORY)

@@ -203,6 +203,9 @@ def find_production_edits(settings: ProductionSettings, current: Configurations)
             if isinstance(value, dict):
                 rates = {key: item for key, item in value.items() if expected[field].get(key) != item}
                 edits[name] |= {field: {key: _spell_infinity(item) for key, item in rates.items()}} if rates else {}
+            elif field == "modules":  # the host's own follow its commands
+                others = [address for address in value if address not in expected[field]]
+                edits[name] |= {field: others} if others else {}
             elif value is not None and value != expected[field]:
                 edits[name][field] = value
     return edits

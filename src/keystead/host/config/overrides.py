@@ -2,7 +2,7 @@
 
 from collections.abc import Collection
 from difflib import get_close_matches
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
@@ -12,19 +12,23 @@ from keystead.host.config.schema import ServedRegionConfiguration
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.toml_io import read_fields, replace_fields
 
+_SETTING_BY_PLACE: Final = {"destinations": "audit_archives", "object_store": "object_store"}
+"""The fields that name where a host writes. Only their settings are checked, and held back in a rehearsal."""
+
 
 def apply_overrides[Configuration: msgspec.Struct](
     name: str, configuration: Configuration, settings: HostSettings
 ) -> Configuration:
     """Return a configuration with the overrides for a process, such as ``module-1`` or ``eu-west-1/module-1``.
 
-    The most specific name wins. A table, such as ``request_quotas``, changes entry by entry. Raises UsageError.
+    The most specific name wins. A table, such as ``request_quotas``, changes entry by entry, and ``modules`` only
+    adds to the host's own. Raises UsageError.
     """
     process = name.rpartition("/")[2]
     for key in dict.fromkeys((process.partition("-")[0], process, name)):
         if chosen := settings.overrides.get(key):
             current = read_fields(configuration)
-            changes = {field: _merge(current.get(field), value) for field, value in chosen.items()}
+            changes = {field: _merge(field, current.get(field), value) for field, value in chosen.items()}
             try:
                 configuration = replace_fields(configuration, changes)
             except OperatorError as error:
@@ -32,7 +36,9 @@ def apply_overrides[Configuration: msgspec.Struct](
     return configuration
 
 
-def _merge(generated: Any, chosen: Any) -> Any:  # noqa: ANN401 - of any field
+def _merge(field: str, generated: Any, chosen: Any) -> Any:  # noqa: ANN401 - of any field
+    if field == "modules" and isinstance(generated, list) and isinstance(chosen, list):
+        return [*generated, *(address for address in chosen if address not in generated)]
     return generated | chosen if isinstance(generated, dict) and isinstance(chosen, dict) else chosen
 
 
@@ -46,6 +52,8 @@ def check_overrides(settings: HostSettings) -> None:
             fields += ServedRegionConfiguration.__struct_fields__
         for field in chosen:
             require_known_name(field, fields, f"[overrides.{key}] has no field {field}")
+            if setting := _SETTING_BY_PLACE.get(field):
+                raise UsageError(f"[overrides.{key}] cannot set {field}", f"set {setting} above the first heading")
 
 
 def require_known_name(name: str, known: Collection[str], problem: str) -> None:

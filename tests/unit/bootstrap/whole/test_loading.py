@@ -60,7 +60,7 @@ def test_a_restarted_supervisor_imports_only_the_modules_it_needs() -> None:
 import sys
 from contextlib import suppress
 from keystead.__main__ import main
-sys.argv[1:] = ["supervise", "no plan", "1", "again"]
+sys.argv[1:] = ["supervise", "1", "again"]
 with suppress(ValueError):
     main()
 """)

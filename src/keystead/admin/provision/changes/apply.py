@@ -1,9 +1,10 @@
 """Applies settings to a production host: those in ``keystead.toml``, or those that a command writes there.
 
-Everything is checked before the first file is written. The record is written last, so a repetition finishes an
-interrupted change. The caller holds the lock of the host.
+Everything is checked before the first file is written. The record is written last. After an interruption, a start
+returns to it, and a repetition finishes the change. The caller holds the lock of the host.
 """
 
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -123,7 +124,9 @@ def _plan(
         name = desired.public_name or endpoint.read_public_name(existing_host.find_state_directory(root))
         endpoint.warn_of_uncertain_name(desired.host, certified, name)
         desired = replace(desired, known_as=listener.choose_public_host_name(desired.host, certified, name))
-    return plan_change(current, desired, existing_host.read_configurations(root), repeated)
+    plan = plan_change(current, desired, existing_host.read_configurations(root), repeated)
+    unfinished = plan.before.keys() & plan.after.keys() & {*applied.list_unfinished_services(_locate_file(root).parent)}
+    return replace(plan, outdated=plan.outdated | unfinished)
 
 
 def _apply(root: Path, plan: SettingsPlan, options: ApplyOptions, dialog: Dialog, text: str | None = None) -> Result:
@@ -148,8 +151,10 @@ def _apply(root: Path, plan: SettingsPlan, options: ApplyOptions, dialog: Dialog
         plan = replace(plan, outdated=plan.outdated | {names.STORAGE_SERVICE})
     settings_certificates.install_certificates(root, plan, pairs, dialog)
     _prepare_services(root, plan)
-    waiting = _switch_services(root, plan, certificates, dialog)
-    _record(root, plan, text)
+    with applied.try_files(directory, (*plan.restarted, *plan.added)):
+        waiting = _switch_services(root, plan, certificates, dialog)
+        _record(root, plan, text)
+        applied.end_change(directory)
 
     if has_new_files := has_new_secret or certificate_store.read_certificates(root) != certificates:
         request_full_backup(state)  # the applied settings do not show these
@@ -173,12 +178,12 @@ def _prepare_services(root: Path, plan: SettingsPlan) -> None:
         install_files.create_runtime_directories(root, plan.desired, production.CONTAINER_ACCOUNTS)
 
 
-def _write_files(root: Path, before: ProductionSettings, after: ProductionSettings) -> None:
+def _write_files(root: Path, before: ProductionSettings, after: ProductionSettings, kept: Collection[str] = ()) -> None:
     directory = _locate_file(root).parent
     if after.has_units and not existing_host.is_in_containers(root):
         drop_ins.write_drop_ins(root, before, after)
-    former = {file.stem: None for file in presence.glob(directory / applied.APPLIED_DIRECTORY, "*.toml")}
-    applied.write_generated_files(directory, former | production.build_configurations(after))
+    files = applied.build_files(directory, after)
+    applied.write_generated_files(directory, {name: files[name] for name in files if name not in kept})
 
 
 def _switch_services(
@@ -186,7 +191,7 @@ def _switch_services(
 ) -> list[Remark]:
     """Give the services their new files, and say which still wait. If one does not come back, undo all of that."""
     restarts = service_restarts.Restarts([*plan.removed, *plan.restarted]) if _is_running(root) else None
-    _write_files(root, plan.applied, plan.desired)
+    _write_files(root, plan.applied, plan.desired, kept=plan.removed)  # a unit does not start without its file
     certificate_store.publish_trust(root)
     if restarts is None:
         return service_restarts.advise_restarts(root, plan.restarted, plan.added, plan.removed)
@@ -197,6 +202,7 @@ def _switch_services(
         _write_files(root, plan.desired, plan.applied)
         settings_certificates.put_back_certificates(root, plan, certificates)
         restarts.undo(plan.added)
+        applied.end_change(_locate_file(root).parent)
         if isinstance(error, KeyboardInterrupt):
             raise
         raise OperatorError(
@@ -221,6 +227,7 @@ def _record(root: Path, plan: SettingsPlan, text: str | None) -> None:
         HostDisk(directory, public=True).write(settings_file.SETTINGS_FILE, text.encode())
     if plan.desired != plan.applied:
         applied.write_record(directory, plan.desired)
+    applied.write_generated_files(directory, dict.fromkeys(plan.removed))
 
 
 def _back_up(root: Path, result: Result, dialog: Dialog) -> Result:

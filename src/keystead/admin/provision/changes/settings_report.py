@@ -100,6 +100,8 @@ def find_settings_problems(data: Path) -> Iterator[Finding]:
         problem = changed and f"{place.file} is not applied: {changed}"
     except OperatorError as error:
         problem, step = error.problem, f"{error.next_step}; then: {step}"
+    if not problem and applied.has_unfinished_change(place.generated):
+        problem = "a change of the settings has not ended, so services may run with other settings"
     if problem:
         yield Finding("settings-not-applied", Severity.MISSING, problem, step)
     for edit in applied.list_edits(place.generated):

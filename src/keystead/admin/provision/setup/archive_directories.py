@@ -8,10 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.common import systemd_units
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.setup.install_files import prepend_root_directory
-from keystead.errors import UsageError
+from keystead.errors import PeerUnavailable, UnreachableError, UsageError
 from keystead.host import safe_paths, service_names, volumes
 from keystead.host.config import production
 from keystead.host.service_user import list_closed_directories
@@ -31,6 +32,18 @@ def check_directories(destinations: Iterable[str], root: Path) -> None:
         systemd_units.quote_path(str(directory))
         if root == Path("/") and systemd_units.is_hidden_from_units(directory):
             raise UsageError(f"the archiver cannot see {directory}", "choose another directory, such as /mnt/archive")
+
+
+def require_mounted(destinations: Iterable[str], root: Path) -> None:
+    """Raise UnreachableError for a share that hangs or is missing. A new directory would burn with the host."""
+    for directory in [prepend_root_directory(root, Path("/", path)) for path in destinations if "://" not in path]:
+        try:
+            status = call_in_time(directory.stat)
+        except (OSError, PeerUnavailable) as error:
+            raise UnreachableError(f"cannot use {directory}: {error}", "mount or create it") from None
+        if status.st_uid == 0 and status.st_dev == Path("/").stat().st_dev:
+            warning = f"warning: no archiver has used {directory}, which is on the system's disk"
+            print_message(warning, "check that it is mounted")
 
 
 def prepare_directories(destinations: Iterable[str], root: Path) -> None:

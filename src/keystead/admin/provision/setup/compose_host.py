@@ -75,7 +75,7 @@ def _use_applied_settings(root: Path) -> None:
     """Migrate the files of an earlier version, and save later edits of generated files aside."""
     with suppress(OSError):  # a full disk must not keep the services from starting
         migrate_host_settings(root)
-        applied.restore_edited_files(prepend_root_directory(root, production.CONFIGURATION_DIRECTORY))
+        applied.prepare_start(prepend_root_directory(root, production.CONFIGURATION_DIRECTORY))
 
 
 def add_defaults(options: HostOptions, variables: Mapping[str, str], restored: InstallationSettings) -> HostOptions:

@@ -10,7 +10,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.backup.restore import record
 from keystead.admin.backup.restore.report import describe_revocations
 from keystead.admin.backup.settings import inheritance
@@ -18,12 +17,11 @@ from keystead.admin.provision import existing_host, finish_restore
 from keystead.admin.provision.setup import archive_directories, inherit, production_host
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
-from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.full.recovery_keys import compute_fingerprint
 from keystead.backup.settings.value import SETTINGS_FILE, InstallationSettings, read_settings_file, write_settings_file
 from keystead.backup.state import copy_mark
 from keystead.backup.state.continuous_files import read_catalog
-from keystead.errors import ForbiddenError, OperatorError, PeerUnavailable, UnreachableError
+from keystead.errors import ForbiddenError, OperatorError
 from keystead.host import compose
 from keystead.host.advice import format_command
 from keystead.host.config.production import INSTALL_STAGING_DIRECTORY
@@ -152,7 +150,7 @@ def _prepare_archives_again(root: Path) -> None:
     try:
         archiver = existing_host.read_configurations(root).get(AUDIT_ARCHIVER_SERVICE)
         if archiver is not None:
-            _check_directories(archiver.destinations, root)
+            archive_directories.require_mounted(archiver.destinations, root)
             archive_directories.prepare_directories(archiver.destinations, root)
     except OperatorError as error:
         print_message(f"warning: the audit trails may stay on this disk: {error.problem}", error.next_step)
@@ -210,27 +208,9 @@ def _enable_backups(held: InstallationSettings, options: HostOptions, identities
 
 def _add_service(held: InstallationSettings, service: str, root: Path) -> bool:
     try:
-        _check_directories(held.services[service].fields.get("destinations", ()), root)
+        archive_directories.require_mounted(held.services[service].fields.get("destinations", ()), root)
         inherit.add_missing_services(root, replace(held, services={service: held.services[service]}))
     except OperatorError as error:
         print_message(f"warning: the {service} service was not set up: {error.problem}", error.next_step)
         return False
     return True
-
-
-def _check_directories(destinations: Sequence[str], root: Path) -> None:
-    for destination in destinations:
-        if "://" not in destination:
-            _check_directory(prepend_root_directory(root, Path("/", destination)))
-
-
-def _check_directory(directory: Path) -> None:
-    """Raise UnreachableError for a share that hangs or is missing. A new directory would burn with the host."""
-    try:
-        status = call_in_time(directory.stat)
-    except (OSError, PeerUnavailable) as error:
-        raise UnreachableError(f"cannot use {directory}: {error}", "mount or create it") from None
-    if status.st_uid == 0 and status.st_dev == Path("/").stat().st_dev:
-        print_message(
-            f"warning: no archiver has used {directory}, which is on the system's disk", "check that it is mounted"
-        )

@@ -4,15 +4,18 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
+from keystead import __main__ as program
 from keystead.admin.common import systemd_units
 from keystead.admin.common.health import HealthReport
 from keystead.admin.provision import existing_host
-from keystead.admin.provision.changes import service_restarts
+from keystead.admin.provision.changes import apply, service_restarts
 from keystead.admin.provision.changes.settings_report import find_settings_problems
 from keystead.cli.app import run_cli
-from keystead.host.config.applied import restore_edited_files
+from keystead.host.config.applied import prepare_start
 from keystead.host.exit_status import ExitStatus
+from keystead.output.printing import TerminalDialog
 from tests.unit.admin.provision.host_files import (
     apply_settings,
     edit_settings,
@@ -44,6 +47,7 @@ class Systemd:
         name = unit.removeprefix("keystead-").replace("@", "-")
         self.commands.append(f"{verb} {name}")
         if verb == "restart":
+            prepare_start(self.root / "etc/keystead")
             self.health[name] = self.judge(name, read_configurations(self.root)[name])
         return ""
 
@@ -95,6 +99,8 @@ def test_an_edit_fails_the_check_until_it_is_applied_and_a_second_run_changes_no
         ("#port = 7600", 'trusted_proxies = ["balancer"]', "in trusted_proxies"),
         ("#port = 7600", 'overrides.cryptography.region = "us-west-2"', "region of the cryptography service cannot"),
         ("#port = 7600", 'overrides.module.cache_mib = "many"', "in [overrides.module]"),
+        ("#port = 7600", 'overrides.audit.destinations = ["/mnt/a"]', "set audit_archives"),
+        ("#port = 7600", 'overrides.storage.object_store = "https://s3.example"', "set object_store"),
         ('region = "eu-central-1"', 'region = "us-west-2"', "cannot change: region"),
         ('\nname = "host-a"', '\nname = "host-b"', "cannot change: name"),
         ("\ndatabase =", "\n#database =", "cannot change: database"),
@@ -148,6 +154,53 @@ def test_an_operator_who_stops_waiting_gets_the_last_settings_back(root, systemd
     assert (read_configurations(root), systemd.commands) == (before, ["restart cryptography"] * 2)
 
 
+class Killed(BaseException):
+    """Ends a command as SIGKILL does, without any undoing."""
+
+
+def test_a_start_after_a_killed_change_uses_the_last_applied_settings(root, systemd) -> None:
+    assert apply_settings(root, "events = true") == 0
+    file, before, healthy = root / "etc/keystead/keystead.toml", read_configurations(root), systemd.judge
+    text = file.read_text()
+
+    def kill(_name: str, configuration: dict) -> None:
+        assert configuration != before["cryptography"]
+        raise Killed
+
+    systemd.judge = kill
+    file.write_text(text.replace("events = true", "most_keys = 5"))
+    with pytest.raises(Killed):
+        apply.apply_file(root, apply.ApplyOptions(yes=True), TerminalDialog())
+    assert "events" in read_configurations(root)  # or systemd would skip its unit
+    prepare_start(file.parent)
+    assert read_configurations(root) == before
+
+    file.write_text(text)
+    assert "has not ended" in list_problems(root)["settings-not-applied"]
+    systemd.judge, systemd.commands = healthy, []
+    assert apply_settings(root) == 0
+    assert "restart cryptography" in systemd.commands
+    assert not list_problems(root)
+
+
+def test_an_override_of_the_modules_follows_those_of_the_host(root) -> None:
+    assert apply_settings(root, 'overrides.coordinator.modules = ["unix:/run/other"]') == 0
+    settings = existing_host.read_settings(root)
+    apply.record_settings(root, replace(settings, modules={"module-1": False, "module-3": False}))
+    own = [f"unix:/run/keystead/{name}/socket" for name in ("module-1", "module-3")]
+    assert existing_host.read_configurations(root)["coordinator"].modules == [*own, "unix:/run/other"]
+
+
+def test_a_service_reads_no_edit_even_if_nothing_runs_before_it(root, monkeypatch) -> None:
+    file = root / "etc/keystead/cryptography.toml"
+    generated = file.read_text()
+    file.write_text("damaged")
+    assert program.locate_applied_file(file) == file  # as for a hand-written file
+    monkeypatch.setattr(program, "_GENERATED_FILES", file.parent)
+    assert program.locate_applied_file(file).read_text() == generated
+    assert program.locate_applied_file(file.with_name("own.toml")) == file.with_name("own.toml")
+
+
 def test_no_module_restarts_while_another_is_not_ready(root, systemd) -> None:
     systemd.health["module-2"] = HealthReport(live=False, ready=False, problem="down")
     assert apply_settings(root, "audit_keep = 5") == ExitStatus.REFUSED
@@ -170,7 +223,7 @@ def test_an_edit_of_a_generated_file_is_saved_aside_and_named_until_the_settings
     file.write_text(f"{generated}most_keys = 200000\n")  # which lands in the table of the region
     assert "[overrides.cryptography] most_keys = 200000" in list_problems(root)["generated-file-edited"]
 
-    restore_edited_files(file.parent)  # as a unit does
+    prepare_start(file.parent)  # as a unit does
     assert file.read_text() == generated
     assert "200000" in file.with_suffix(".toml.edited-1").read_text()
     assert apply_settings(root, "cores = 3") == 0

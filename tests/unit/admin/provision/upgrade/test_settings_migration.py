@@ -82,6 +82,15 @@ def test_changes_after_going_back_are_migrated_until_the_upgrade_is_finished(hos
     assert not needs_migration(host.data)
 
 
+def test_a_protected_webhook_is_named_before_every_user_can_read_it(host):
+    prepend(host.directory / "coordinator.toml", 'notify = ["https://hooks.example/password"]')
+    assert not list(forecast_losses(host.data))
+    (host.directory / "coordinator.toml").chmod(0o640)
+    (loss,) = forecast_losses(host.data)
+    assert "webhooks" in loss.what
+    assert "password" not in str(loss)
+
+
 def test_an_invalid_file_is_named_before_anything_changes(host):
     prepend(host.directory / "kmip.toml", "prot = 1")
     (loss,) = forecast_losses(host.data)
