@@ -11,7 +11,7 @@ import msgspec
 
 from keystead.errors import OperatorError
 from keystead.host.exit_status import EXIT_STATUSES
-from keystead.host.terminal import ExitStatus, print_message
+from keystead.host.terminal import ExitStatus
 from keystead.output.result import Remark, Result
 
 _MAX_PRINTED_PLACES: Final = 10
@@ -42,20 +42,6 @@ class Coverage(msgspec.Struct, frozen=True):
         """Return a warning of what was not read, if anything."""
         lines = _format_places(self.unread)
         return [Remark(f"warning: the answer about {self.subject} is incomplete", lines)] if lines else []
-
-    def report(self) -> ExitStatus:
-        """Print the warning, and return the exit status."""
-        for remark in self.list_remarks():
-            print_message(remark.text, *remark.details)
-        return self.status
-
-
-def report_unfinished(missing: Sequence[Unread]) -> ExitStatus:
-    """Say what a command has left undone or unchecked, if anything, and return its exit status."""
-    if not missing:
-        return ExitStatus.DONE
-    print_message("the result is incomplete", *_format_places(missing))
-    return ExitStatus.WAITING
 
 
 def add_unfinished(result: Result, missing: Sequence[Unread]) -> Result:

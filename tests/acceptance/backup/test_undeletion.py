@@ -61,8 +61,12 @@ def test_a_restored_host_undeletes_the_key_that_every_backup_has_as_overdue(tmp_
         assert get_outcome(client.describe_key, KeyId=arn) == "NotFoundException"
 
         revived = {"key": arn, "aliases": [], "grants": {}, "age_limit": "", "unused_from": ""}
+        request, key = tmp_path / "request", data / "operator" / "operator_key"
+        run_keystead_command("domain", "request", f"--data={data}", f"--output={request}", "undelete-keys", arn)
+        run(data, "operator", "sign", request, "--key", key)
         reports = run_twice(lambda *_: undelete(data, arn), "domain request undelete-keys")
         assert reports[0] == {"undeleted": [arn], "keys": [revived], "changed": True}
+        assert not json.loads(run(data, "domain", "install", request, f"{request}.sig", "--json"))["changed"]
         assert get_outcome(client.decrypt, CiphertextBlob=blob) == "DisabledException"
         client.enable_key(KeyId=arn)
         assert client.decrypt(CiphertextBlob=blob)["Plaintext"] == b"kept"

@@ -315,7 +315,12 @@ def test_damaged_keys_stop_a_rotation_until_a_quorum_discards_them(small_service
     operator = str(data / "operator" / "operator_key")
     request = ("domain", "request", "--data", str(data), "--sign-with", operator, "discard-damaged")
     assert "not damaged" in run_keystead_command(*request, small_service.keys[0]).stdout
+    file = str(data.parent / "discard.request")
+    run_keystead_command(*request[:4], "--output", file, "discard-damaged", versions)
+    run_keystead_command("operator", "sign", file, "--key", operator, "--data", str(data))
     run_twice(lambda *words: run_keystead_command(*request, *words[3:]), "domain request discard-damaged", versions)
+    again = run_keystead_command("domain", "install", file, f"{file}.sig", "--data", str(data))
+    assert "already installed" in again.stdout, again.stderr
     done = run_keystead_command(*request, versions, whole)
     assert done.returncode == 0, done.stderr
     assert f"key/{whole}, and all data encrypted with it" in done.stderr

@@ -9,8 +9,12 @@ from subprocess import CompletedProcess
 
 import pytest
 
+from keystead.admin.kmip import clients
 from keystead.cli.app import run_cli
 from keystead.client.access import profiles
+from keystead.client.access.access_key_usage import AccessKeyUsage
+from keystead.client.access.iam_store import IamStore
+from keystead.client.access.unfinished_profile import mark_unfinished
 from keystead.host.exit_status import ExitStatus
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import running_keystead
@@ -84,6 +88,16 @@ def test_an_interrupted_grant_is_finished_by_repeating_it(run, user, way, monkey
     assert lost in run(*grant).stderr
     (saved,) = list_keys(run, user)
     assert saved in Path("app").read_text()
+
+
+def test_a_repeated_grant_keeps_an_access_key_whose_use_is_unknown(run, user, monkeypatch):
+    with pytest.raises(KeyboardInterrupt), mark_unfinished(Path("app"), overwrite=False):
+        raise KeyboardInterrupt
+    run("access", "grant", user, "--job", "view", "--output", "deployed", "--iam")
+    keys = list_keys(run, user)
+    monkeypatch.setattr(IamStore, "read_usage", lambda *_: AccessKeyUsage({}, 0, frozenset(keys)))
+    assert run("access", "grant", user, "--job", "view", "--output", "app", "--iam").returncode == 0
+    assert list_keys(run, user) == keys
 
 
 def test_access_ends_once(run, user):
@@ -175,6 +189,35 @@ def test_kmip_clients_are_added_and_revoked_once(run, user):
     assert_unknown(run, "kmip", "revoke", user, "--fingerprint", "00" * 32)
     run("principal", "put", f"user/{user}x")
     assert_unknown(run, "kmip", "revoke", f"{user}x", "--all")
+
+
+def test_a_certificate_that_another_client_has_now_is_not_revoked_already(run, user):
+    fingerprint = json.loads(run("kmip", "add-client", user, "--output", "files", "--json").stdout)["fingerprint"]
+    run("kmip", "revoke", user, "--all")
+    assert run("kmip", "add-client", f"{user}x", "--certificate", "files/client.pem").returncode == 0
+    refusal = run("kmip", "revoke", user, "--fingerprint", fingerprint)
+    assert refusal.returncode == ExitStatus.NOT_FOUND
+    assert run(*refusal.stderr.partition("run: keystead ")[2].split()).stdout == f"revoked {fingerprint}\n"
+
+
+def test_a_killed_kmip_registration_is_finished_by_repeating_it(run, user, monkeypatch):
+    def keep_files_and_fail(*_):
+        copytree("first", "left")
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(clients, "lock_identity_store", keep_files_and_fail)
+        run("kmip", "add-client", user, "--output", "first")
+    copytree("left", "stale")
+    report, _ = run_twice(run, "kmip add-client", user, "--output", "left")
+    assert sorted(map(str, Path("left").glob("[!.]*"))) == sorted(report["files"])
+    assert Path("left/client.key").read_bytes() != Path("stale/client.key").read_bytes()
+
+    # Killed after the registration, the command leaves a key that the client needs.
+    Path("left/.unregistered").write_text(report["fingerprint"])
+    key = Path("left/client.key").read_bytes()
+    assert run("kmip", "renew", user, "--output", "left").returncode == ExitStatus.REFUSED
+    assert Path("left/client.key").read_bytes() == key
 
 
 def test_sessions_and_keys_are_replaced_each_time_but_principals_are_restored_once(run, host, user):

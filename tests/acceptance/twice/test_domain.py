@@ -7,13 +7,17 @@ import shlex
 import shutil
 from contextlib import chdir, redirect_stderr, redirect_stdout
 from subprocess import CompletedProcess
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
+from msgspec.structs import replace
 
 from keystead.cli.app import run_cli
+from keystead.core.domain.change_request import ReplaceDomainSettings
+from keystead.core.protocols.coordination import InstalledDomainVersion
 from keystead.host import terminal
 from keystead.host.exit_status import ExitStatus
+from keystead.transport.clients import coordinator_client
 from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
@@ -96,6 +100,8 @@ def test_a_request_is_written_signed_and_installed_once(host):
     run_twice(host.sign, "domain request add-operator", "ben", "ben.pub", "--permission", "govern")
     run_twice(host.sign, "domain request change-rules", "--replace", "eve=ben")
     run_twice(host.sign, "domain request remove-operator", "eve")
+    copy = f"--domain-directory keystead-data/domain --domain {host.operator.state.domain.hex()}"
+    assert "if that copy may be outdated" in host.type(f"domain request {copy} remove-operator eve")
     host.type("domain request remove-operator eva", ExitStatus.NOT_FOUND)
     for retirement in ("1h", "0s"):
         run_twice(host.sign, "domain request change-parameters", "--retirement", retirement)
@@ -173,11 +179,39 @@ def test_a_running_rotation_is_not_begun_again_and_is_aborted_once(tmp_path):
         reports = [json.loads(host.run("rotation", "begin", "--json").stdout) for _ in range(2)]
         assert [(report["number"], report["changed"]) for report in reports] == [(1, True), (1, False)]
         host.operator.wait_for_stage("resealed")
+        host.type(f"domain request --sign-with {KEY} --yes renew-holder unix:run/module-2.sock")
+        assert "has not ended" in host.type("rotation begin", ExitStatus.REFUSED), "its key is older than the renewal"
         run_twice(host.run, "rotation abort")
 
         run_twice(host.run, "repository accept-loss", "--yes")
         run_twice(host.run, "repository confirm-clock", "--yes")
         run_twice(host.sign, "domain request recover", "module-1")
+
+
+@pytest.mark.real_processes
+def test_a_change_in_flight_is_awaited_again_and_counts_only_if_it_is_installed(tmp_path, monkeypatch):
+    with running_keystead(tmp_path / "keystead-data") as service:
+        host, install = Host(service), coordinator_client.install_domain_token
+        module, version = service.find_process("module-2"), host.operator.state.version
+        token = host.operator.request_token(
+            ReplaceDomainSettings(replace(host.operator.state.parameters, retirement_ms=0))
+        )
+        module.suspend()
+        with pytest.raises(TimeoutError):
+            host.operator.install(token, timeout=1)
+        host.operator.wait_until(lambda: host.operator.read_installation_status().in_flight_hash is not None)
+
+        async def resume_and_install(*arguments):
+            module.resume()
+            return await install(*arguments)
+
+        monkeypatch.setattr(coordinator_client, "install_domain_token", resume_and_install)
+        change = f"domain request --sign-with {KEY} change-parameters --retirement"
+        assert f"version {version + 1} is installed" in host.type(f"{change} 0s")
+
+        another = AsyncMock(return_value=InstalledDomainVersion(version + 2, bytes(32)))
+        monkeypatch.setattr(coordinator_client, "install_domain_token", another)
+        assert "it was abandoned" in host.type(f"{change} 2h", ExitStatus.REFUSED)
 
 
 def test_a_recovery_member_is_made_renewed_and_used(tmp_path):

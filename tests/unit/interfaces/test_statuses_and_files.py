@@ -86,26 +86,16 @@ def is_write(call: ast.Call) -> bool:
 
 def test_a_dropped_status_is_found():
     def forgetful():
-        from keystead.output.coverage import report_unfinished  # noqa: PLC0415 - as commands do
+        from keystead.output.printing import print_result  # noqa: PLC0415 - as commands do
 
-        report_unfinished([])
+        print_result(None)
 
-    assert find_dropped_statuses(forgetful) == ["report_unfinished"]
+    assert find_dropped_statuses(forgetful) == ["print_result"]
 
 
 @pytest.mark.parametrize("command", FAILURES)
 def test_every_command_exits_with_the_status_of_its_work(command):
     assert find_dropped_statuses(inspect.unwrap(COMMANDS_BY_PATH[tuple(command.split())].callback)) == []
-
-
-def test_whoever_says_that_a_result_is_incomplete_passes_its_status_on():
-    dropping = {
-        name
-        for name, tree in parse_command_files()
-        for call in list_statement_calls(tree)
-        if get_name(call) == "report_unfinished" or (get_name(call) == "report" and not call.args)
-    }
-    assert not dropping
 
 
 def test_no_command_has_its_own_writer_of_output_files():

@@ -70,6 +70,7 @@ class StoredTrail:
         # An archive's directory is named after its writer, so that another writer's files cannot fill a gap.
         self.extent = breaks.TrailExtent(bytes.fromhex(next(iter(archived), "").partition("-")[0]))
         self.acknowledged = breaks.AcknowledgedBreaks()
+        self.has_stored_acknowledgement = False
         if directory is not None:
             with self._convert_errors():
                 self.extent, self.acknowledged = call_at(directory, _read_state)
@@ -300,7 +301,7 @@ class StoredTrail:
             return
         found = [(gap.first, gap.last) for gap in self.gaps if gap.place == self.name]
         files = breaks.merge_ranges((*found, *self.acknowledged.files))
-        self.acknowledged = msgspec.structs.replace(self.acknowledged, files=files)
+        self._store_acknowledged(msgspec.structs.replace(self.acknowledged, files=files))
         self.acknowledge_lost_blocks(self.lost_digests)
 
     def acknowledge_archive_gaps(self, archive: str, gaps: Collection[breaks.Gap]) -> None:
@@ -310,13 +311,14 @@ class StoredTrail:
 
     def acknowledge_lost_blocks(self, digests: Collection[bytes]) -> None:
         """Accept that these blocks are lost, and store that if the trail has a directory; raises OperatorError."""
-        known = tuple({*self.acknowledged.lost_digests, *digests})
+        known = tuple(dict.fromkeys([*self.acknowledged.lost_digests, *digests]))
         self._store_acknowledged(msgspec.structs.replace(self.acknowledged, lost_digests=known))
 
     def _store_acknowledged(self, acknowledged: breaks.AcknowledgedBreaks) -> None:
+        if self.directory is not None and acknowledged != self.acknowledged:
+            call_at(self.directory, _write_acknowledged_breaks, acknowledged)
+            self.has_stored_acknowledgement = True
         self.acknowledged = acknowledged
-        if self.directory is not None:
-            call_at(self.directory, _write_acknowledged_breaks, self.acknowledged)
 
     def _read_file(self, number: int, read: ReadAuditFile, *, is_newest: bool) -> Iterator[AuditEntry]:
         self.first_part = self.first_part or number

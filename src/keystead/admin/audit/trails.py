@@ -299,6 +299,8 @@ class TrailReport(msgspec.Struct, frozen=True):
     """With ``--archive`` or ``--domain-directory``, the IDs of the signers without any trail. Equal in all entries."""
     conclusion: Conclusion
     """About all trails together, and so equal in all entries."""
+    changed: bool
+    """Whether ``--acknowledge`` has stored a break of this trail."""
 
 
 def show_audit_records(
@@ -915,6 +917,7 @@ def _build_report(trail: StoredTrail, absent_writers: Sequence[str], conclusion:
         domain=trail.checked_domain.hex(),
         absent_writers=absent_writers,
         conclusion=conclusion,
+        changed=trail.has_stored_acknowledgement,
     )
 
 

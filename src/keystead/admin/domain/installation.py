@@ -13,17 +13,25 @@ from keystead.admin.domain.revived_keys import read_revived_keys
 from keystead.admin.domain.statement_fingerprint import describe_new_fingerprint
 from keystead.admin.domain.trust_advice import describe_remaining_tls_keys
 from keystead.backup.state import copy_mark
-from keystead.core.domain import approval, change_request, rule_syntax, state
+from keystead.core.domain import approval, change_request, domain_token, rule_syntax, state
 from keystead.core.domain.change_preview import compute_domain_state_after_change
 from keystead.core.protocols.coordination import InstalledDomainVersion, sign_request_to_install_token
-from keystead.core.protocols.module_session.messages import DomainTokenResponse, Propose, expect_response
+from keystead.core.protocols.module_session.messages import (
+    DeletionResponse,
+    DomainTokenResponse,
+    InspectDeletion,
+    Propose,
+    expect_response,
+)
 from keystead.errors import (
     DeviceUnavailable,
     DropDenied,
     ForbiddenError,
+    InstallationDenied,
     NoDomain,
     NotAMember,
     NotExportable,
+    NotFoundError,
     OperatorError,
     PeerUnavailable,
     Refusal,
@@ -72,7 +80,28 @@ def install_request_file(
             f"the request cannot be installed: it lacks signatures, because it needs {rules}",
             f"add signatures, and repeat this command with all of them; these operators can sign: {', '.join(names)}",
         )
-    return install_approved_request(data, approved, submitter, module)
+    was_done = _is_done_to_keys(decoded.change, data)
+    result = install_approved_request(data, approved, submitter, module)
+    return replace(result, changed=False, lines=["this request is already installed"]) if was_done else result
+
+
+def _is_done_to_keys(change: change_request.DomainChange, data: Path) -> bool:
+    """Return whether an undeletion or a discard has nothing to do. These make no version that would show it."""
+    client = peers.LocalServicesClient(data)
+    with suppress(OperatorError, PeerUnavailable, Refusal):  # the installation reports these
+        if isinstance(change, change_request.UndeleteKeys):
+            records = (client.read_key_record(deleted.key, "")[1] for deleted in change.keys)
+            return not any(client.call_any_module(InspectDeletion(one), DeletionResponse).date for one in records)
+        if isinstance(change, change_request.DiscardDamagedKeys):
+            return not any(_is_damaged(client, damaged.key) for damaged in change.keys)
+    return False
+
+
+def _is_damaged(client: peers.LocalServicesClient, key: str) -> bool:
+    try:
+        return client.find_damage_in_key_record(key) is not None
+    except NotFoundError:  # the whole record is discarded
+        return False
 
 
 def _describe_installed_request(
@@ -211,12 +240,30 @@ async def _install_token(approved: bytes, key: OperatorKey, modules: Sequence[st
     from keystead.output.rich_console import show_spinner  # noqa: PLC0415 - rich is slow to import
 
     with show_spinner("creating the domain token and installing it on all members"):
-        submission = sign_request_to_install_token(
-            await _create_token(approved, modules), state.derive_operator_id(key.public_key), key
-        )
-        return await coordinator_client.install_domain_token(
-            UnixNetwork(), service_names.format_socket_address(service_names.COORDINATOR_SERVICE), submission
-        )
+        coordinator = service_names.format_socket_address(service_names.COORDINATOR_SERVICE)
+        token = await _find_pending_token(approved, coordinator) or await _create_token(approved, modules)
+        submission = sign_request_to_install_token(token, state.derive_operator_id(key.public_key), key)
+        installed = await coordinator_client.install_domain_token(UnixNetwork(), coordinator, submission)
+    version = domain_token.decode_body(token).state.version
+    if installed.version == version and installed.token_hash != domain_token.hash_token(token):
+        raise InstallationDenied(f"it was abandoned, and another change has become version {version}")
+    return installed
+
+
+async def _find_pending_token(approved: bytes, coordinator: str) -> bytes | None:
+    """Return the token of this change if an interrupted command has left it to the coordinator."""
+    wanted = change_request.CODEC.decode(change_request.APPROVED_REQUEST_CODEC.decode(approved).request)
+    with suppress(OperatorError, PeerUnavailable, Refusal):  # the installation reports these
+        domain = documents.read_domain(documents.DomainDocumentLocation(data=Path()))
+        if token := domain.files.last_started_domain_token:
+            started = change_request.CODEC.decode(domain_token.decode_body(token).approved.request)
+            # Each request for a domain key means a new one.
+            adds_key = isinstance(wanted.change, change_request.AddDomainKey)
+            is_equivalent = (started.predecessor, started.change) == (wanted.predecessor, wanted.change)
+            if started == wanted or (is_equivalent and not adds_key):
+                status = await coordinator_client.fetch_status(UnixNetwork(), coordinator)
+                return token if status.in_flight_hash == domain_token.hash_token(token) else None
+    return None
 
 
 async def _create_token(approved: bytes, modules: Sequence[str]) -> bytes:

@@ -143,6 +143,14 @@ def report_no_change(reason: str) -> Result:
     return Result(report={"request": None}, changed=False, lines=[reason])
 
 
+def _report_reached_goal(source: documents.DomainDocumentLocation, state: DomainState, reason: str) -> Result:
+    """A copy of the documents cannot show that a name was used again, or that a change was undone."""
+    if source.directory is None:
+        return report_no_change(reason)
+    advice = "if that copy may be outdated, refresh it from a Keystead host, and repeat this command"
+    return report_no_change(f"{reason} in version {state.version}, the last in {source.directory}; {advice}")
+
+
 def request_module_removal(
     source: documents.DomainDocumentLocation,
     name: str,
@@ -154,7 +162,7 @@ def request_module_removal(
     """Request the removal of a module, as ``request_change`` does."""
     states = documents.list_states(documents.read_domain(source))
     if removed := goals.find_removed(name, states, lambda state: state.members):
-        return report_no_change(f"{removed.name} is already removed")
+        return _report_reached_goal(source, states[-1], f"{removed.name} is already removed")
     build_change = partial(changes.build_change_to_remove_member, name=name, lost=lost, loses_keys=loses_keys)
     return request_change(source, lambda state, _: build_change(state), options)
 
@@ -221,7 +229,7 @@ def request_host_removal(
     names = [name for name in names if name not in removed]
     if not names:
         host_removal.require_services_removed(domain.state, history, also)
-        return report_no_change("the hosts are already removed")
+        return _report_reached_goal(source, domain.state, "the hosts are already removed")
     try:
         removal = host_removal.build_change_to_remove_hosts(
             domain.state, history, names, also, lost=lost, loses_keys=loses_keys
@@ -305,7 +313,7 @@ def write_request(
     if reason := goals.describe_reached_goal(domain.state, change):
         if options.fingerprints:
             _require_fingerprints(list(list_fingerprints_to_compare(change)), options.fingerprints)
-        result = report_no_change(reason)
+        result = _report_reached_goal(source, domain.state, reason)
         return installation.add_remaining_steps(result, change, source.data) if source.directory is None else result
     request = build_request(domain, change, options.lifetime_ms)
     preview = preview_request(domain, request)

@@ -57,6 +57,8 @@ KEY_FILE: Final = "client.key"
 CA_CERTIFICATE_FILE: Final = "ca.pem"
 BUNDLE_FILE: Final = "ca-and-client.pem"
 """For clients such as TrueNAS, whose one CA setting must verify both the server and their own certificate."""
+_UNREGISTERED_FILE: Final = ".unregistered"
+"""Has the fingerprint of a new certificate until it is registered, so that a repeated command can replace its files."""
 DEFAULT_VALIDITY_DAYS: Final = 1_825
 """Five years: a long lifetime, because an appliance whose certificate has expired cannot unlock its disks."""
 _MAX_COMMON_NAME_CHARACTERS: Final = 64
@@ -101,7 +103,8 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
     certificate, chain, contents = _prepare_certificate(name, options, now)
     # The files of the first certificate may have been moved to the client, so only renew creates another.
     wanted = certificate if is_renewal or options.certificate else None
-    if existing := _find_valid_certificate(read_identity_store(data).identities, name, wanted, now):
+    identities = read_identity_store(data).identities
+    if existing := _find_valid_certificate(identities, name, wanted, now):
         return _describe_existing_client(*existing, server, None if wanted else options.output)
     if server.certificate:
         rsa_chain = read_rsa_certificate(data)
@@ -110,6 +113,8 @@ def register_certificate(data: Path, name: str, options: CertificateOptions, *, 
         contents[CA_CERTIFICATE_FILE] = authority
         contents[BUNDLE_FILE] = authority + chain
     earlier_access = [] if is_renewal else _check_earlier_holder(data, name)
+    if options.output and KEY_FILE in contents and _clear_unregistered_files(options.output, identities):
+        contents = {_UNREGISTERED_FILE: certificate.fingerprint.hex().encode(), **contents}
     # The files come first, because root acts as the service's user while the store is locked.
     with (
         postpone_signals(),  # or Ctrl-C would delete the key of a certificate that has just been registered
@@ -192,6 +197,10 @@ def revoke_certificates(data: Path, name: str, fingerprint: str | None) -> Resul
                 credentials, identities=client_certificates.remove_certificates(stored.identities, user.arn, digest)
             )
     wanted = digest.hex() if digest else None
+    for other in () if revoked else stored.identities:
+        if wanted and any(entry.fingerprint == digest for entry in other.certificates):
+            revoking = format_command("kmip", "revoke", other.arn, "--fingerprint", wanted)
+            raise NotFoundError(f"nothing was revoked, because {other.arn} has that certificate", f"run: {revoking}")
     if not revoked and not evidence.has_had_item(data, stored, user, "certificates", wanted):
         which = f"certificate with the fingerprint {wanted}" if wanted else "certificate"
         raise evidence.build_unknown_error(f"{user.arn} has no {which}", "kmip", "list-clients")
@@ -318,16 +327,26 @@ def _write_files(directory: Path | None, contents: Mapping[str, bytes]) -> Itera
                 (files.write_secret if name == KEY_FILE else files.write_output)(directory / name, content)
                 written[name] = directory / name
         yield written
+        if note := written.pop(_UNREGISTERED_FILE, None):
+            note.unlink()
         if KEY_FILE in written:
             hide_from_git(written[KEY_FILE].parent, KEY_FILE)
     except BaseException:
-        for path in written.values():
+        for remove in (*[path.unlink for path in written.values()], *[path.rmdir for path in new_directories]):
             with suppress(OSError):
-                path.unlink()
-        for path in new_directories:
-            with suppress(OSError):
-                path.rmdir()
+                remove()
         raise
+
+
+def _clear_unregistered_files(directory: Path, identities: Identities) -> bool:
+    """Delete the files of a killed command; return whether the directory now has no client's key or certificate."""
+    note = directory / _UNREGISTERED_FILE
+    paths = [directory / name for name in (KEY_FILE, CERTIFICATE_FILE, BUNDLE_FILE)]
+    if presence.is_file(note):
+        registered = {entry.fingerprint.hex().encode() for user in identities for entry in user.certificates}
+        for path in [note] if files.read_document(note) in registered else [*paths, note]:
+            path.unlink(missing_ok=True)
+    return not any(map(presence.exists, paths))
 
 
 def _parse_fingerprint(text: str) -> bytes:

@@ -80,7 +80,7 @@ def delete_unsaved_access_key(store: AccessStore, user: Identity, path: Path) ->
     if len(active) != 1 or active[0].created not in period:
         return user, []
     key_id, usage = active[0].id, store.read_usage(active)
-    if key_id in usage.uses:
+    if key_id in usage.uses or key_id in usage.unread:
         return user, []
     store.apply(Change(arn=user.arn, event="revoke", decide=partial(remove_access_key, key_id)))
     note = Remark(f"deleted the access key {key_id}, which an interrupted command had created and not saved")

@@ -668,7 +668,8 @@ def test_an_emptied_directory_in_an_archive_fails_verification(shell, archive):
 def test_a_misplaced_file_is_named_and_its_records_are_not_shown(shell, data, source, reason):
     (data / "module-1/audit/2.log").write_bytes((data / source / "audit/1.log").read_bytes())
     assert reason in shell("verify", ending=ExitStatus.FAILED)
-    assert shell.verify_trails("--acknowledge")[0]["breaks"] == [[2, 2]]
+    reports = [shell.verify_trails("--acknowledge")[0] for _ in range(2)]
+    assert [(report["breaks"], report["changed"]) for report in reports] == [([[2, 2]], True), ([[2, 2]], False)]
     assert shell.list_shown_requests(ending=ExitStatus.WAITING) == [1, 2, 3, 4]
 
 

@@ -3,7 +3,6 @@
 import os
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
 from keystead.admin.domain import files
 from keystead.admin.provision.existing_host import read_accounts
@@ -70,12 +69,6 @@ def install_pair(root: Path, service: str, pair: KeyPair) -> None:
     if service == service_names.KMIP_SERVICE:
         write_private_file(root, service, TLS_CERTIFICATE_FILE, pair.chain)
     write_public_file(root, production.locate_public_certificate(service), pair.chain)
-
-
-def name_generated_files(service: str) -> dict[str, Any]:
-    """Return the configuration fields with which a service uses the files of ``install_pair``."""
-    key = production.STATE_DIRECTORY / service / TLS_KEY_FILE
-    return {"tls_cert": str(production.locate_public_certificate(service)), "tls_key": str(key)}
 
 
 def ensure_tls_server_certificate(root: Path, service: str, names: tuple[str, ...]) -> None:

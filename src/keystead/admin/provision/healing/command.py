@@ -106,7 +106,11 @@ def _report_running_rotation(host: _Host, domain: DomainDirectory, status: Rotat
     """Take a rotation for that of an earlier run; raises ForbiddenError if it does less than this run would."""
     outcome = rotation.read_healing(domain, status.old, status.begun)
     is_ordered = status.cause == RotationCause.ORDER.name.lower() and not (status.paused or status.trouble)
-    if not is_ordered or (not outcome.healed and host.advance(renewals.Call(b"", has_quorum=False)).is_set_up):
+    state = domain.state
+    added = next((key.added_version for key in state.domain_keys if key.id == status.new), state.version)
+    # A module that was removed or renewed since then, perhaps because it was stolen, has the new domain key.
+    is_fresh = is_ordered and all(holder.until <= added for holder in state.holders)
+    if not is_fresh or (not outcome.healed and host.advance(renewals.Call(b"", has_quorum=False)).is_set_up):
         raise ForbiddenError(
             f"rotation {status.number} has not ended: wait for it, or abort it",
             f"run {format_command('rotation', 'status')} to see its state",
