@@ -165,7 +165,9 @@ def _choose_lazy_imports(arguments: list[str]) -> None:
     if sys.version_info >= (3, 15):
         from keystead.host.commands.table import find_command  # noqa: PLC0415
 
-        if (row := find_command(arguments)) and row.imports_lazily:
+        # With this option, status reads the users' file as its owner, who may be unable to read the program.
+        changes_user = any(word.startswith("--exposed-at") for word in arguments)
+        if (row := find_command(arguments)) and row.imports_lazily and not changes_user:
             sys.set_lazy_imports("all")
 
 

@@ -53,7 +53,7 @@ def test_windows_cover_a_period_once_within_the_limits_of_the_service(slots, has
 def test_a_gap_is_in_the_coverage_and_nobody_is_not_claimed():
     result = describe_callers("key", CallersReport("arn", "today", [], ["a gap"]), "audit")
     assert [place.what for place in result.report.coverage.unread] == result.report.gaps
-    assert result.remarks[0].text.startswith("no caller was found")
+    assert result.headlines[0].text.startswith("no caller was found")
     assert result.status == ExitStatus.WAITING
 
 

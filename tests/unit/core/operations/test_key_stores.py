@@ -473,7 +473,7 @@ def test_each_key_store_has_a_request_quota(
             service.decrypt(ciphertext)
         with expect_service_error("ThrottlingException"):
             service.call("GenerateRandom", number_of_bytes=1, custom_key_store_id=store)
-    with pytest.raises(ServiceError, match=r"quota CustomKeyStore allows 3 per second.* in keystores\.toml"):
+    with pytest.raises(ServiceError, match=r"quota CustomKeyStore allows 3 per second.* in keystead\.toml"):
         service.decrypt(ciphertext)
     service.encrypt(other)
     service.clock += 334

@@ -70,7 +70,7 @@ def test_a_user_who_uses_up_a_quota_does_not_throttle_the_root_user(
     rates[quota] = SINGLE_REQUEST_RATE
     call = getattr(clients.make_client(service, (key["AccessKeyId"], key["SecretAccessKey"])), operation)
     assert [try_call(call, **members) for _ in range(2)] == ["", "Throttling"]
-    with pytest.raises(ClientError, match=rf"quota {quota} allows 1e-06 per second.* in authentication\.toml"):
+    with pytest.raises(ClientError, match=rf"quota {quota} allows 1e-06 per second.* in keystead\.toml"):
         call(**members)
     assert try_call(getattr(clients.make_client(service), operation), **members) == ""
 

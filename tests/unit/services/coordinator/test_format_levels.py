@@ -173,7 +173,9 @@ def test_modules_learn_the_level_again_after_a_restart() -> None:
         running = asyncio.create_task(upgrade.levels.run())
         upgrade.stored.now = MAX_SUPPORTED_FORMAT_LEVEL
         await upgrade.replace_module(0, ModuleHandler)
-        permitted = upgrade.world.hosts[0].module.vault.permitted_level = type(upgrade.permitted[0])()
+        permitted = upgrade.world.hosts[0].module.vault.permitted_level = type(upgrade.permitted[0])(
+            MIN_WRITTEN_FORMAT_LEVEL
+        )
         await asyncio.sleep(1.5)
         permitted.require_at_least(MAX_SUPPORTED_FORMAT_LEVEL)
         running.cancel()

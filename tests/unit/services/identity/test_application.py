@@ -7,10 +7,8 @@ from typing import Any
 import pytest
 
 from keystead.core.domain.state import Permission
+from keystead.core.failures import FailureCode
 from keystead.core.protocols.authentication import (
-    CUT_OFF_MESSAGE,
-    OUTDATED_STORE_MESSAGE,
-    UNWRITABLE_TRAIL_MESSAGE,
     IdentityResponse,
 )
 from keystead.core.request_ids import RequestIdGenerator
@@ -28,6 +26,10 @@ FORM = {"Host": "localhost", "Content-Type": "application/x-www-form-urlencoded;
 BODY = b"Action=GetCallerIdentity&Version=2011-06-15"
 ID = "01010101-0101-0101-0101-010101010101"
 RANDOMNESS = SeededRandomness(2, "identity service")
+
+
+def format_refusal(code):
+    return f"<KeysteadReason>{code}</KeysteadReason>"
 
 
 class FakeRequestHandler:
@@ -135,8 +137,10 @@ def test_another_host_answers_when_this_one_cannot():
     asyncio.run(script())
 
 
-@pytest.mark.parametrize("message", [UNWRITABLE_TRAIL_MESSAGE, OUTDATED_STORE_MESSAGE, CUT_OFF_MESSAGE])
-def test_only_a_fault_of_one_host_passes_a_refused_request_to_the_next_service(message):
+@pytest.mark.parametrize("code", [FailureCode.TRAIL_UNWRITABLE, FailureCode.USERS_OUTDATED, FailureCode.CUT_OFF])
+def test_only_a_fault_of_one_host_passes_a_refused_request_to_the_next_service(code):
+    message = format_refusal(code)
+
     async def script():
         world = World()
         world.services["near"].error = "The database does not answer."
@@ -153,7 +157,7 @@ def test_only_a_fault_of_one_host_passes_a_refused_request_to_the_next_service(m
 def test_a_host_without_the_primary_is_ready_only_through_a_peer_that_has_it(reaches_peer, status):
     async def script():
         world = World()
-        world.services["near"].error = CUT_OFF_MESSAGE
+        world.services["near"].error = format_refusal(FailureCode.CUT_OFF)
         if not reaches_peer:
             del world.wire.services["far"]
         assert (await world.send_request(method="GET", path="/readyz")).status == status

@@ -1,6 +1,7 @@
 """What the commands say and sign with while one operator hands over to others."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from keystead.core.domain.change_request import CODEC, AddDomainKey, ChangeReque
 from keystead.core.domain.quorum import QuorumRules, RequestKind, RuleForRequestKind
 from keystead.core.domain.state import DomainSettings, Permission
 from keystead.errors import DropDenied
+from keystead.host.config.production import DeploymentLayout
 from keystead.host.data_directory import DataDirectory, Installation
 from keystead.host.system import HostDisk
 from keystead.host.terminal import ExitStatus
@@ -104,14 +106,14 @@ def test_only_a_shorter_retirement_is_called_shorter(difference_ms):
     assert any("shorter" in warning for warning in preview.warnings) == (difference_ms < 0)
 
 
-def test_init_does_not_say_that_a_former_operator_governs(capsys):
+def test_init_does_not_say_that_a_former_operator_governs():
     FIRST_KEY.write_bytes(GONE.key.dump())
     key = str(FIRST_KEY)
     report = init.InitReport("", "", "", "", "", str(DATA), key, [key], None, None, [])
-    init._print_report(report, has_pods=False, as_json=False)  # noqa: SLF001
-    printed = capsys.readouterr()
-    assert f"obsolete key    {key}" in printed.out
-    assert "governs" not in printed.err
+    options = SimpleNamespace(start=False, layout=DeploymentLayout.SYSTEMD)
+    result = init._describe_new_host(report, options)  # noqa: SLF001
+    assert f"obsolete key    {key}" in "\n".join(result.lines)
+    assert "governs" not in repr(result.remarks)
 
 
 def test_a_coordinator_whose_place_another_key_takes_is_not_to_be_named_again():

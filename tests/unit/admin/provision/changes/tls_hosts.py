@@ -55,7 +55,8 @@ class TlsHost:
         """Replace the TLS files with those that version 0.5 would have written."""
         for file in (self.state / STORE_FILE, *self.etc.glob("*.pem")):
             file.unlink()
-        record_values(self.root, overrides={"storage": {"tls_cert": "/etc/keystead/tls.pem"}})
+        if (self.etc / "storage.toml").exists():
+            record_values(self.root, overrides={"storage": {"tls_cert": "/etc/keystead/tls.pem"}})
         pairs = {}
         for server in read_servers(self.root).values():
             certificate, key = pairs.setdefault(server.tls_cert, create_released_certificate(NAME))

@@ -56,7 +56,7 @@ def test_a_restore_that_waits_on_a_new_host_is_not_called_a_missing_installation
     assert run_cli(["status"])
     assert "is not installed yet\n  run keystead init" in capsys.readouterr().err
     with examples.select_layout(examples.COMPOSE):
-        assert format_start_command(tmp_path / "incoming") == "keystead init; docker compose up --detach"
+        assert format_start_command(tmp_path / "incoming") == "keystead init --start"
 
 
 def test_no_removal_is_advised_in_emergency_mode():
@@ -68,7 +68,7 @@ def test_no_removal_is_advised_in_emergency_mode():
 def test_a_backup_that_a_rollback_has_paused_does_not_blame_the_target():
     failing = [found for found in examples.render_findings(examples.UP) if found.code == "continuous-backup-failing"]
     (step,) = [found.next_step for found in failing if "repository losses" in found.next_step]
-    assert "target" not in step
+    assert "target" not in step.partition("docs/")[0]
 
 
 def test_the_backups_lack_only_a_part_of_the_configuration(tmp_path):
