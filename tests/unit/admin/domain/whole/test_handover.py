@@ -106,7 +106,8 @@ def test_only_a_shorter_retirement_is_called_shorter(difference_ms):
     assert any("shorter" in warning for warning in preview.warnings) == (difference_ms < 0)
 
 
-def test_init_does_not_say_that_a_former_operator_governs():
+def test_init_does_not_say_that_a_former_operator_governs(monkeypatch):
+    monkeypatch.setattr(init.chosen_settings, "list_unapplied_options", lambda *_, **__: [])
     FIRST_KEY.write_bytes(GONE.key.dump())
     key = str(FIRST_KEY)
     report = init.InitReport("", "", "", "", "", str(DATA), key, [key], None, None, [])
