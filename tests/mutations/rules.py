@@ -79,6 +79,7 @@ SECURITY_FUNCTIONS = {
 # These have the name of a check, but do something else.
 OTHER_FUNCTIONS = {
     "_check_for_change",
+    "_open_copies",
     "_open_sign_in_page",
     "_require_domain_key_support",
     "_require_mounted",
@@ -89,6 +90,7 @@ OTHER_FUNCTIONS = {
     "decrypt_into_buffer",
     "open_destinations",
     "unwrap",
+    "verify_and_confirm",
 }
 
 # These record a problem instead of raising it, so any test that calls them may depend on them.

@@ -7,7 +7,7 @@ import pytest
 
 from keystead.admin.provision.up_options import apply_options, complete_options, read_stored_settings
 from keystead.cli.app import run_cli
-from keystead.errors import OperatorError
+from keystead.errors import ForbiddenError, OperatorError
 from keystead.host.config.host_settings import HostSettings, TlsServerSettings
 from keystead.host.config.settings_file import list_changes
 
@@ -50,6 +50,12 @@ def test_one_kind_of_certificate_replaces_the_other(parse):
     assert (own.tls_names, own.tls_cert) == ((), Path("/c"))
     assert apply_options(own, parse("--tls-name a.example")) == generated
     assert apply_options(own, parse("--no-tls")) == HostSettings()
+
+
+def test_a_kept_public_address_cannot_lose_its_tls(parse):
+    kept = HostSettings(host="192.0.2.1", tls_names=("a.example",))
+    with pytest.raises(ForbiddenError, match="needs TLS"):
+        apply_options(kept, parse("--no-tls"))
 
 
 @pytest.mark.parametrize("option", ["--storage-port 1", "--identity-port 1", "--identity-name a", "--kmip-port 1"])
