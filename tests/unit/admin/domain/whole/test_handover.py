@@ -107,7 +107,7 @@ def test_only_a_shorter_retirement_is_called_shorter(difference_ms):
 
 
 def test_init_does_not_say_that_a_former_operator_governs(monkeypatch):
-    monkeypatch.setattr(init.chosen_settings, "list_unapplied_options", lambda *_, **__: [])
+    monkeypatch.setattr(init.chosen_settings, "list_unapplied_options", lambda *_, **__: {})
     FIRST_KEY.write_bytes(GONE.key.dump())
     key = str(FIRST_KEY)
     report = init.InitReport("", "", "", "", "", str(DATA), key, [key], None, None, [])
