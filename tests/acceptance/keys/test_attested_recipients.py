@@ -87,4 +87,4 @@ def test_an_invalid_root_certificate_is_reported_before_anything_starts(tmp_path
         "up", "--data", str(tmp_path / "data"), "--port", "0", "--attestation-root", "nowhere.pem"
     )
     assert refused.returncode == ExitStatus.NOT_FOUND
-    assert "there is no file nowhere.pem" in refused.stderr
+    assert "nowhere.pem\n  specify the path" in refused.stderr
