@@ -72,14 +72,16 @@ class HostDisk:
     next ``write`` creates a new one.
     """
 
-    def __init__(self, directory: Path, *, public: bool = False, writer: str = "") -> None:
+    def __init__(self, directory: Path, *, public: bool = False, writer: str = "", owner: int | None = None) -> None:
         """Use this directory, which is created when it is first locked or written to.
 
         If several processes write the same files without the lock, each needs its own ``writer`` name.
+        Root can give the files to the user ``owner``.
         """
         self._directory = directory
         self._temporary_suffix = f".{writer}.new" if writer else ".new"
         self._mode = _PUBLIC_FILE_MODE if public else _FILE_MODE
+        self._owner = owner
 
     def lock(self, *, wait: bool = False) -> None:
         """Lock the directory until ``unlock`` or the end of this process.
@@ -136,6 +138,8 @@ class HostDisk:
         with os.fdopen(os.open(path, EXCLUSIVE_CREATE_FLAGS, _FILE_MODE), "wb") as file:
             if self._mode != _FILE_MODE:  # an archive may be on a share that refuses chmod
                 os.fchmod(file.fileno(), self._mode)
+            if self._owner is not None:
+                os.fchown(file.fileno(), self._owner, -1)
             for start in range(0, len(content) or 1, _MAX_UNSYNCED_BYTES):
                 file.write(memoryview(content)[start : start + _MAX_UNSYNCED_BYTES])
                 file.flush()

@@ -12,7 +12,7 @@ from keystead.admin.provision.changes.settings_report import describe_edits, rep
 from keystead.admin.provision.upgrade.settings_migration import needs_migration
 from keystead.errors import ForbiddenError, UnreachableError
 from keystead.host.advice import format_command
-from keystead.host.config import applied, supervised
+from keystead.host.config import applied, overrides, supervised
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.settings_file import SETTINGS_FILE, Change, list_changes
 from keystead.host.data_directory import LOG_DIRECTORY, RUN_DIRECTORY, DataDirectory, read_region_installations
@@ -74,7 +74,8 @@ def _check_settings(directory: DataDirectory, chosen: HostSettings, last: HostSe
     up.check_names_of_generated_certificates(directory.path, chosen, last)
     identity = IdentityEndpoint(chosen.identity_port, -1) if chosen.identity else None
     plan: StartupPlan = up.build_plan(directory, options, -1, chosen.port, identity=identity)
-    supervised.configure_all(plan, up.describe_regions(plan))
+    processes = supervised.configure_all(plan, up.describe_regions(plan))
+    overrides.require_known_processes(chosen, last, [f"{one.location.region}/{one.name}" for one in processes])
 
 
 def _save_edits_aside(data: Path, *, dry_run: bool) -> list[Remark]:

@@ -10,6 +10,7 @@ import msgspec
 
 from keystead.errors import UsageError
 from keystead.host import service_names as names
+from keystead.host.config.confidential import replace_webhooks
 from keystead.host.config.host_settings import SHARED_SETTINGS, HostSettings
 from keystead.host.config.settings_file import convert_settings, list_changes
 from keystead.host.config.shared_fields import RESTORED_FIELDS, SHARED_FIELDS
@@ -42,7 +43,7 @@ def list_choices(settings: HostSettings) -> dict[SettingPath, Any]:
 
 def compute_digest(settings: HostSettings) -> str:
     """Return a value that changes whenever a backup would get other settings."""
-    return sha256(msgspec.json.encode(nest_values(list_choices(settings)), order="sorted")).hex()
+    return sha256(msgspec.json.encode(nest_values(list_choices(replace_webhooks(settings))), order="sorted")).hex()
 
 
 def select_shared(values: Mapping[SettingPath, Any], *, is_restored: bool = True) -> Selection:

@@ -6,9 +6,10 @@ and to undo a change of settings that was interrupted.
 """
 
 import fcntl
+import stat
 import tomllib
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -16,7 +17,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from keystead.errors import FormatError, OperatorError
-from keystead.host.config import production, toml_io
+from keystead.host.config import confidential, production, toml_io
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.production import APPLIED_DIRECTORY as APPLIED_DIRECTORY  # noqa: PLC0414 - part of the record
 from keystead.host.config.settings_file import SETTINGS_FILE, decode_path, format_value
@@ -25,6 +26,8 @@ from keystead.host.system import HostDisk
 from keystead.primitives import presence
 
 RECORD_FILE: Final = "settings.json"
+_WEBHOOKS_FILE: Final = "webhooks.json"
+"""Has the URLs for the digests in the record. Only its owner can read it."""
 _UNFINISHED_FILE: Final = "unfinished"
 """Names the services that a change of settings restarts. The command locks it while it runs."""
 _SAVED_MARK: Final = ".edited-"
@@ -60,23 +63,44 @@ def read_declarations(data: Path) -> HostSettings:
 
 
 def read_record[Settings: HostSettings](generated: Path, kind: type[Settings]) -> Settings | None:
-    """Return the applied settings, with the facts that a subclass adds; raises OperatorError."""
+    """Return the applied settings, with the facts that a subclass adds; raises OperatorError.
+
+    A user who may not know the webhooks gets their digests.
+    """
     content = HostDisk(generated / APPLIED_DIRECTORY).read(RECORD_FILE)
     try:
-        return None if content is None else msgspec.json.decode(content, type=kind, dec_hook=decode_path)
+        settings = None if content is None else msgspec.json.decode(content, type=kind, dec_hook=decode_path)
     except msgspec.DecodeError as error:
         path = generated / APPLIED_DIRECTORY / RECORD_FILE
         raise OperatorError(f"{path} is damaged: {error}", "remove it, and run the command again") from None
+    if settings is None or not confidential.list_webhooks(settings):
+        return settings
+    urls = _read_webhooks(generated)
+    return confidential.replace_webhooks(settings, lambda digest: urls.get(digest, digest))
+
+
+def _read_webhooks(generated: Path) -> dict[str, str]:
+    with suppress(PermissionError, msgspec.DecodeError):
+        content = HostDisk(generated / APPLIED_DIRECTORY).read(_WEBHOOKS_FILE)
+        return msgspec.json.decode(content or b"{}", type=dict[str, str])
+    return {}
 
 
 def write_record(generated: Path, settings: HostSettings) -> None:
     """Record the settings as applied. Do this last, so that an interrupted change can be repeated."""
-    _open_copies(generated).write(RECORD_FILE, encode_record(settings))
+    copies, former = _open_copies(generated), _read_webhooks(generated)
+    private = HostDisk(generated / APPLIED_DIRECTORY)
+    urls = {confidential.hide_url(url): url for url in confidential.list_webhooks(settings)}
+    if urls.keys() - former.keys():
+        private.write(_WEBHOOKS_FILE, msgspec.json.encode(former | urls))
+    copies.write(RECORD_FILE, encode_record(settings))
+    if former.keys() - urls.keys():  # the last record needed them until now
+        private.write(_WEBHOOKS_FILE, msgspec.json.encode(urls))
 
 
 def encode_record(settings: HostSettings) -> bytes:
-    """Return the content of the record."""
-    return msgspec.json.format(msgspec.json.encode(settings, enc_hook=str))
+    """Return the content of the record, which every user can read."""
+    return msgspec.json.format(msgspec.json.encode(confidential.replace_webhooks(settings), enc_hook=str))
 
 
 def fill_fixed_settings(chosen: HostSettings, current: HostSettings) -> HostSettings:
@@ -98,7 +122,11 @@ def is_generated(file: Path) -> bool:
 
 def adopt_file(file: Path, content: bytes) -> None:
     """Record what the applied settings cover of an older version's file. Any other content counts as an edit."""
-    _open_copies(file.parent).write(file.name, content)
+    copies = _open_copies(file.parent)
+    if not content or file.stat().st_mode & stat.S_IROTH:
+        copies.write(file.name, content)
+    else:
+        confidential.write_service_file(file.parent / APPLIED_DIRECTORY, file.name, content)
 
 
 def format_generated_file(configuration: msgspec.Struct) -> bytes:
@@ -114,11 +142,14 @@ def write_generated_files(generated: Path, configurations: Mapping[str, msgspec.
 
 def _write_files(generated: Path, configurations: Mapping[str, msgspec.Struct | None]) -> None:
     for name, configuration in configurations.items():
-        for disk in (_open_copies(generated), HostDisk(generated, public=True)):
+        for directory, disk in (
+            (generated / APPLIED_DIRECTORY, _open_copies(generated)),
+            (generated, HostDisk(generated)),
+        ):
             if configuration is None:
                 disk.unlink(f"{name}.toml")
             elif disk.read(f"{name}.toml") != (content := format_generated_file(configuration)):
-                disk.write(f"{name}.toml", content)
+                confidential.write_service_file(directory, f"{name}.toml", content)
 
 
 def build_files(generated: Path, settings: production.ProductionSettings) -> dict[str, msgspec.Struct | None]:
@@ -194,7 +225,7 @@ def restore_edited_files(generated: Path) -> None:
     """Put the applied content back into each edited file, and keep the edit beside it."""
     if not list_edited_files(generated):
         return
-    files, copies = HostDisk(generated, public=True), _open_copies(generated)
+    files, copies = HostDisk(generated), _open_copies(generated)
     copies.lock(wait=True)  # all units start at once
     try:
         for file in list_edited_files(generated):
@@ -202,9 +233,10 @@ def restore_edited_files(generated: Path) -> None:
             if (edited := files.read(file.name)) is not None:
                 numbered = (f"{file.name}{_SAVED_MARK}{number}" for number in count(1))
                 saved = next(name for name in numbered if not presence.exists(generated / name))
-                copies.write(saved, original)  # later settings must not look like a part of the edit
-                files.write(saved, edited)
-            files.write(file.name, original)
+                # Later settings must not look like a part of the edit.
+                confidential.write_service_file(generated / APPLIED_DIRECTORY, saved, original)
+                confidential.write_service_file(generated, saved, edited)
+            confidential.write_service_file(generated, file.name, original)
     finally:
         copies.unlock()
 

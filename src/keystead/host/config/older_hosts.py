@@ -1,7 +1,6 @@
 """Reads the settings of a host on which 0.12 or an earlier version has run last. It changes nothing."""
 
 import shlex
-import stat
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -131,13 +130,6 @@ def read_production_host(root: Path) -> OlderHost[ProductionSettings]:
             losses[directory / f"{name}.toml"] = Loss(
                 f"the {name} service has no TLS, although the front end has", step
             )
-    coordinator = directory / f"{names.COORDINATOR_SERVICE}.toml"
-    has_webhook = getattr(current.get(names.COORDINATOR_SERVICE), "notify", None)
-    if has_webhook and presence.exists(coordinator) and not coordinator.stat().st_mode & stat.S_IROTH:
-        losses[coordinator] = Loss(
-            f"only some users can read the webhooks in {coordinator}, but all can read {SETTINGS_FILE}",
-            "if a URL must stay secret from this host's users, replace it with that of a local relay",
-        )
     files = [file for name in current if presence.exists(file := directory / f"{name}.toml")]
     return OlderHost(settings, files, losses)
 

@@ -1,6 +1,6 @@
 """Applies the overrides of ``keystead.toml`` to the generated configuration of a service."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from difflib import get_close_matches
 from typing import Any, Final
 
@@ -24,8 +24,7 @@ def apply_overrides[Configuration: msgspec.Struct](
     The most specific name wins. A table, such as ``request_quotas``, changes entry by entry, and ``modules`` only
     adds to the host's own. Raises UsageError.
     """
-    process = name.rpartition("/")[2]
-    for key in dict.fromkeys((process.partition("-")[0], process, name)):
+    for key in _list_keys(name):
         if chosen := settings.overrides.get(key):
             current = read_fields(configuration)
             changes = {field: _merge(field, current.get(field), value) for field, value in chosen.items()}
@@ -34,6 +33,12 @@ def apply_overrides[Configuration: msgspec.Struct](
             except OperatorError as error:
                 raise UsageError(f"in [overrides.{key}], {error.problem}", error.next_step) from None
     return configuration
+
+
+def _list_keys(name: str) -> Iterable[str]:
+    """Return the keys that name a process, with the most specific last."""
+    process = name.rpartition("/")[2]
+    return dict.fromkeys((process.partition("-")[0], process, name))
 
 
 def _merge(field: str, generated: Any, chosen: Any) -> Any:  # noqa: ANN401 - of any field
@@ -52,8 +57,27 @@ def check_overrides(settings: HostSettings) -> None:
             fields += ServedRegionConfiguration.__struct_fields__
         for field in chosen:
             require_known_name(field, fields, f"[overrides.{key}] has no field {field}")
+            if field == "notify" and not _is_list_of_text(chosen[field]):
+                raise UsageError(f"in [overrides.{key}], notify is not a list of URLs", 'write notify = ["URL"]')
             if setting := _SETTING_BY_PLACE.get(field):
                 raise UsageError(f"[overrides.{key}] cannot set {field}", f"set {setting} above the first heading")
+
+
+def _is_list_of_text(value: object) -> bool:
+    return isinstance(value, list | tuple) and all(isinstance(item, str) for item in value)
+
+
+def require_known_processes(chosen: HostSettings, applied: HostSettings, processes: Collection[str]) -> None:
+    """Raise UsageError if a new or changed table names a process that the host does not have.
+
+    An applied table may outlive its process, as after a restore or the removal of a module.
+    """
+    known = {*SERVICES, *(key for name in processes for key in _list_keys(name))}
+    for key, table in chosen.overrides.items():
+        if key not in known and table != applied.overrides.get(key):
+            raise UsageError(
+                f"[overrides.{key}] names no process of this host", f"use one of these: {', '.join(sorted(processes))}"
+            )
 
 
 def require_known_name(name: str, known: Collection[str], problem: str) -> None:

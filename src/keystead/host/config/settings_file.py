@@ -18,9 +18,13 @@ from keystead.host.small_files import read_small_file
 from keystead.host.system import HostDisk
 
 SETTINGS_FILE: Final = "keystead.toml"
-"""In the configuration directory of a production host, and in the data directory of ``keystead up``."""
+"""In the configuration directory of a production host, and in the data directory of ``keystead up``.
+
+Only its owner can read it, because an operator may write the URL of a webhook into it.
+"""
 _TEMPLATE: Final = Path(__file__).with_name("settings_template.toml")
 _URL_WITH_PASSWORD: Final = re.compile(r"://[^/@]*:[^/@]*@|[?&](ssl)?password=")
+_DATABASE_URL: Final = re.compile(r"postgres(?:ql)?://.*")
 
 
 class Change(NamedTuple):
@@ -51,6 +55,8 @@ def read_content(file: Path) -> bytes:
         return read_small_file(file)
     except FileNotFoundError:
         raise NotFoundError(f"there is no settings file {file}", "check the path, or restore the file") from None
+    except PermissionError:
+        raise OperatorError(f"only its owner may read {file}", "run the command as that user, or as root") from None
     except OSError as error:
         raise OperatorError(f"cannot read {file}: {error.strerror}", "check the file and its permissions") from None
 
@@ -84,11 +90,23 @@ def convert_settings(values: Mapping[str, Any]) -> HostSettings:
     _check_tls_settings("identity_", settings.identity_tls_cert, settings.identity_tls_key, ())
     if settings.kmip:
         _check_tls_settings("kmip.", settings.kmip.tls_cert, settings.kmip.tls_key, settings.kmip.tls_names)
-    if settings.database is not None and _URL_WITH_PASSWORD.search(settings.database):
-        raise UsageError("the URL in database has a password", "put it into a file, and name that in database_password")
+    _check_database_urls(settings)
     if not settings.host.strip():
         raise UsageError("host is empty", "give an address of this host, or 0.0.0.0 for all of them")
     return settings
+
+
+def _check_database_urls(settings: HostSettings) -> None:
+    if settings.database is not None and _URL_WITH_PASSWORD.search(settings.database):
+        raise UsageError("the URL in database has a password", "put it into a file, and name that in database_password")
+    for path, value in flatten_settings(settings).items():
+        if has_database_password(str(value)):
+            raise UsageError(f"the URL in {'.'.join(path)} has a password", "name a file with it as the URL's passfile")
+
+
+def has_database_password(text: str) -> bool:
+    """Whether a text has the URL of a database with a password in it."""
+    return any(map(_URL_WITH_PASSWORD.search, _DATABASE_URL.findall(text)))
 
 
 def _spell_infinity(value: Any) -> Any:  # noqa: ANN401 - of any field
@@ -211,7 +229,7 @@ def plan_edit(file: Path, settings: HostSettings) -> str | None:
 def write_settings_file(file: Path, settings: HostSettings) -> bool:
     """Create a settings file, or change its lines that differ. Return whether it changed; raises OperatorError."""
     if (text := plan_edit(file, settings)) is not None:
-        HostDisk(file.parent, public=True).write(file.name, text.encode())
+        HostDisk(file.parent).write(file.name, text.encode())
     return text is not None
 
 

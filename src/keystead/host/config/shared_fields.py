@@ -12,6 +12,7 @@ from keystead.core.protocols.monitoring import MonitoringReport
 from keystead.errors import OperatorError
 from keystead.host import service_names as names
 from keystead.host.config.applied import read_record
+from keystead.host.config.confidential import hide_url
 from keystead.host.config.production import ProductionSettings, build_configurations
 from keystead.host.config.toml_io import read_fields
 
@@ -66,10 +67,12 @@ def summarize_settings(directory: Path) -> MonitoringReport:
         configurations = {}
     if not configurations:
         return MonitoringReport("its applied settings cannot be read", ())
-    values = {}
+    values: dict[tuple[str, str], object] = {}
     for service, configuration in configurations.items():
         for field, value in select_shared_fields(service, configuration).items():
-            if field != "port":  # hosts that share a machine need different ones
+            if field == "notify":  # the link knows only digests, and 0.12 compares the URLs under the field's name
+                values[f"{service}.toml", "webhooks"] = [*map(hide_url, value)]
+            elif field != "port":  # hosts that share a machine need different ones
                 values[f"{service}.toml", field] = value
     for name in _TRUST_FILES:
         with suppress(OSError):

@@ -62,3 +62,9 @@ def apply_settings(root: Path, lines: str = "", *options: str) -> int:
 
 def read_all(root: Path) -> dict[Path, bytes]:
     return {path.relative_to(root): path.read_bytes() for path in root.rglob("*") if path.is_file()}
+
+
+def list_public_files(directory: Path, text: str) -> list[Path]:
+    """Return the files with this text that other users than their owner can read."""
+    found = [directory / path for path, content in read_all(directory).items() if text.encode() in content]
+    return [path for path in found if path.stat().st_mode & 0o044]

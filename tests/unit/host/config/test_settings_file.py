@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from keystead.errors import UsageError
 from keystead.host.config import production
 from keystead.host.config.host_settings import HostSettings, TlsServerSettings
+from keystead.host.config.overrides import require_known_processes
 from keystead.host.config.settings_file import edit_text, list_changes, parse_settings, write_settings_file
 
 FILE = Path("keystead.toml")
@@ -93,3 +94,11 @@ def test_the_most_specific_override_wins_and_tables_merge() -> None:
 def test_a_difference_hides_the_urls_of_webhooks() -> None:
     (change,) = list_changes(HostSettings(), parse('overrides.coordinator.notify = ["https://a.example/secret"]'))
     assert change.describe() == "overrides.coordinator.notify: not set -> (hidden)"
+
+
+def test_an_override_names_a_process_with_or_without_its_region():
+    processes = ["eu-west-1/module-1", "us-west-2/module-2"]
+    for key in ("module", "module-2", "us-west-2/module-2"):
+        require_known_processes(parse(f'overrides."{key}".cache_mib = 9'), HostSettings(), processes)
+    with pytest.raises(UsageError, match="names no process"):
+        require_known_processes(parse('overrides."eu-west-1/module-2".cache_mib = 9'), HostSettings(), processes)

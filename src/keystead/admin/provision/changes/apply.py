@@ -4,6 +4,7 @@ Everything is checked before the first file is written. The record is written la
 returns to it, and a repetition finishes the change. The caller holds the lock of the host.
 """
 
+import stat
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
@@ -25,7 +26,7 @@ from keystead.backup.state.continuous_files import request_full_backup
 from keystead.errors import OperatorError
 from keystead.host import certificate_store, endpoint, listener
 from keystead.host import service_names as names
-from keystead.host.config import applied, production, settings_file, toml_io
+from keystead.host.config import applied, overrides, production, settings_file, toml_io
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.production import ProductionSettings
 from keystead.host.data_directory import INSTALLATION_FILE
@@ -57,6 +58,7 @@ def apply_file(root: Path, options: ApplyOptions, dialog: Dialog) -> Result:
     modules = {name: in_memory for name, in_memory in current.modules.items() if name in listed}
     devices = {name: device for name, device in current.devices.items() if name in listed}
     plan = _plan(root, current, replace(current, **chosen.to_settings_dict(), modules=modules, devices=devices))
+    overrides.require_known_processes(chosen, current, plan.after)
     result = _apply(root, plan, options, dialog)
     if options.dry_run:
         return result
@@ -95,7 +97,7 @@ def install_settings(root: Path, settings: ProductionSettings, text: bytes | Non
     directory.mkdir(parents=True, exist_ok=True)
     directory.chmod(0o755)
     if text is not None:
-        HostDisk(directory, public=True).write(settings_file.SETTINGS_FILE, text)
+        HostDisk(directory).write(settings_file.SETTINGS_FILE, text)
     settings_file.write_settings_file(_locate_file(root), settings)
     record_settings(root, settings)
 
@@ -224,7 +226,9 @@ def _record(root: Path, plan: SettingsPlan, text: str | None) -> None:
         installation = replace(require_installation(state), repository=url or None)
         HostDisk(state, public=True).write(str(INSTALLATION_FILE), toml_io.dump(installation).encode())
     if text is not None:
-        HostDisk(directory, public=True).write(settings_file.SETTINGS_FILE, text.encode())
+        HostDisk(directory).write(settings_file.SETTINGS_FILE, text.encode())
+    elif presence.exists(file := _locate_file(root)) and file.stat().st_mode & stat.S_IROTH:  # a copy replaced it
+        file.chmod(0o600)
     if plan.desired != plan.applied:
         applied.write_record(directory, plan.desired)
     applied.write_generated_files(directory, dict.fromkeys(plan.removed))

@@ -11,14 +11,14 @@ import shlex
 import shutil
 import sqlite3
 from collections.abc import Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Final
 
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.errors import ForbiddenError
 from keystead.host import open_directories, safe_paths
-from keystead.host.config import applied, production, toml_io
+from keystead.host.config import applied, confidential, production, toml_io
 from keystead.host.data_directory import INSTALLATION_FILE, Installation
 from keystead.host.system import HostDisk, fsync_directory
 from keystead.persistence.domain.domain_tokens import DATABASE_HAS_DOMAIN_SQL
@@ -30,6 +30,9 @@ _STAGED_DIRECTORY: Final = production.CONFIGURATION_DIRECTORY / "growing"
 _GATE_FILE: Final = "gate"
 _GATE_SCRIPT: Final = """\
 grep -q '^repository = ' {record} || exit 0
+# Another unit's start must not take a half replaced file for an edit.
+exec 9<{applied}
+flock 9
 for file in {staged}/*.toml; do
     [ -e "$file" ] || continue
     cp -p "$file" {staged}/copy
@@ -69,7 +72,7 @@ class DatabaseSwitch:
         """Store the gate, and the generated files and the record of applied settings for the time after the switch."""
         disk = HostDisk(self._staged, public=True)
         for name, content in files.items():
-            disk.write(name, content)
+            confidential.write_service_file(self._staged, name, content)
         script = _GATE_SCRIPT.format(
             record=shlex.quote(str(self._record)),
             staged=shlex.quote(str(self._staged)),
@@ -112,10 +115,13 @@ class DatabaseSwitch:
 
     def install_staged_files(self) -> None:
         """Durably do after the switch what the gate does."""
-        copies = HostDisk(self._staged.parent / applied.APPLIED_DIRECTORY, public=True)
-        with self.close_gate():
+        directory = self._staged.parent / applied.APPLIED_DIRECTORY
+        copies = HostDisk(directory, public=True)
+        with self.close_gate(), ExitStack() as locks:
+            copies.lock(wait=True)
+            locks.callback(copies.unlock)
             for path in presence.glob(self._staged, "*.toml"):
-                copies.write(path.name, path.read_bytes())
+                confidential.write_service_file(directory, path.name, path.read_bytes())
                 path.rename(self._staged.parent / path.name)
             for path in presence.glob(self._staged, applied.RECORD_FILE):
                 copies.write(path.name, path.read_bytes())

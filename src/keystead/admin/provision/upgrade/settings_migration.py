@@ -4,19 +4,23 @@ Until the upgrade is finished, 0.12 may run again, so what it has changed since 
 """
 
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
 from keystead.core.format_level import MAX_SUPPORTED_FORMAT_LEVEL
-from keystead.errors import OperatorError
+from keystead.errors import ForbiddenError, OperatorError
 from keystead.host import service_names
-from keystead.host.config import applied, older_hosts, production
+from keystead.host.config import applied, older_hosts, production, toml_io
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.older_hosts import Loss, OlderHost
-from keystead.host.config.settings_file import SETTINGS_FILE, read_settings_file, write_settings_file
+from keystead.host.config.settings_file import (
+    SETTINGS_FILE,
+    has_database_password,
+    read_settings_file,
+    write_settings_file,
+)
 from keystead.host.data_directory import DOMAIN_DIRECTORY, RUN_DIRECTORY, DataDirectory
 from keystead.host.system import HostDisk
 from keystead.host.terminal import try_print_message
@@ -50,9 +54,24 @@ def forecast_losses(data: Path) -> Iterator[Loss]:
     """Yield what a migration would not take over, or why it would fail."""
     try:
         if needs_migration(data):
-            yield from older_hosts.read_older_host(data).losses.values()
+            host = older_hosts.read_older_host(data)
+            _require_no_database_password(host)
+            yield from host.losses.values()
     except OperatorError as error:
-        yield Loss(error.problem, "correct that first, because no service is upgraded before its settings are read")
+        yield Loss(error.problem, f"{error.next_step}. No service is upgraded before that")
+
+
+def _require_no_database_password(host: OlderHost[Any]) -> None:
+    if not isinstance(host.settings, production.ProductionSettings):  # the settings of keystead up name no database
+        return
+    files = filter(_is_readable, host.files)
+    if found := [str(file) for file in files if has_database_password(toml_io.dump(older_hosts.load_file(file)))]:
+        passfile = production.STATE_DIRECTORY / "SERVICE" / production.PASSWORD_FILE
+        raise ForbiddenError(
+            f"the URL of the database has a password in {', '.join(found)}",
+            f"for each of these services, write the password as *:*:*:*:PASSWORD into {passfile}, with mode 600 "
+            f"and that directory's owner. Then remove it from the URL, and make passfile={passfile} its last parameter",
+        )
 
 
 def migrate_up_settings(data: Path) -> None:
@@ -77,6 +96,7 @@ def migrate_host_settings(root: Path) -> None:
         return
     generated = applied.locate_settings(state).generated
     host = older_hosts.read_production_host(root)
+    _require_no_database_password(host)
     if last := applied.read_record(generated, HostSettings):  # 0.12 has no place for these
         paths = {"database_password": last.database_password, "object_store_credentials": last.object_store_credentials}
         declared = {
@@ -99,14 +119,17 @@ def _store_settings(data: Path, host: OlderHost[Any]) -> None:
     from keystead.backup.state.continuous_files import request_full_backup  # noqa: PLC0415 - few starts need it
 
     file, generated = applied.locate_settings(data)
-    with suppress(OperatorError):  # a start and the check name an invalid file, and the record has all settings
+    verdict = f"the settings of this host are now in {file}; from now on, change them there"
+    try:
         write_settings_file(file, _keep_unapplied_edits(host.settings, file, generated))
+    except OperatorError as error:  # the check names it too, and the record has all settings
+        verdict = f"warning: the settings of this host stay in effect, but were not written to {file}: {error.problem}"
     for taken in host.files:
         if _is_readable(taken):
             applied.adopt_file(taken, taken.read_bytes())
     applied.write_record(generated, host.settings)
     request_full_backup(data)
-    try_print_message(f"the settings of this host are now in {file}; from now on, change them there")
+    try_print_message(verdict)
     for loss in host.losses.values():
         try_print_message(f"warning: {SETTINGS_FILE} does not have this: {loss.what}", loss.next_step)
 

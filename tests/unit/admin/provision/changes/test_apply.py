@@ -1,6 +1,7 @@
 """``keystead host apply`` and ``host show`` on a host below a directory. ``tests/hosts`` has a real systemd."""
 
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -12,13 +13,16 @@ from keystead.admin.common.health import HealthReport
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes import apply, service_restarts
 from keystead.admin.provision.changes.settings_report import find_settings_problems
+from keystead.backup.settings.shared import compute_digest
 from keystead.cli.app import run_cli
 from keystead.host.config.applied import prepare_start
+from keystead.host.config.shared_fields import list_differences, summarize_settings
 from keystead.host.exit_status import ExitStatus
 from keystead.output.printing import TerminalDialog
 from tests.unit.admin.provision.host_files import (
     apply_settings,
     edit_settings,
+    list_public_files,
     make_host,
     read_all,
     read_configurations,
@@ -274,3 +278,40 @@ def test_show_says_where_each_setting_comes_from(root, capsys) -> None:
     assert found["port"] == (7600, "default")
     assert found["cores"] == (3, "last applied")
     assert found["overrides.coordinator.notify"] == ("(hidden)", "keystead.toml")
+
+
+def test_only_root_and_the_coordinator_can_read_a_webhook(root, monkeypatch) -> None:
+    directory, given = root / "etc/keystead", []
+    without = summarize_settings(directory)
+    edit_settings(root, 'overrides.coordinator.notify = ["https://a.example/hook-secret"]')
+    (directory / "keystead.toml").chmod(0o644)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "geteuid", lambda: 0)
+        patch.setattr(os, "fchown", lambda _file, user, _group: given.append(user))
+        apply.apply_file(root, apply.ApplyOptions(), TerminalDialog())
+    assert given == [existing_host.read_accounts(root).users["keystead-coordinator"]] * 2
+    file = directory / "coordinator.toml"
+    file.write_text(f"notify_after = 1\n{file.read_text()}")
+    prepare_start(directory)
+    assert read_configurations(root)["coordinator"]["notify"] == ["https://a.example/hook-secret"]
+    assert not list_public_files(directory, "hook-secret")
+
+    digest, summary = compute_digest(existing_host.read_settings(root)), summarize_settings(directory)
+    assert list_differences(without, summary) == ["webhooks of the coordinator service"]
+    (directory / "applied/webhooks.json").unlink()  # which the link and other users cannot read
+    assert (compute_digest(existing_host.read_settings(root)), summarize_settings(directory)) == (digest, summary)
+
+
+def test_an_override_cannot_have_the_password_of_the_database(root, capsys) -> None:
+    assert apply_settings(root, 'overrides.coordinator.repository = "postgresql://a:db-secret@db.example/a"') == 2
+    assert "db-secret" not in capsys.readouterr().err
+
+
+def test_an_override_for_an_unknown_process_is_refused_unless_it_has_outlived_its_process(root, capsys) -> None:
+    before = read_configurations(root)
+    assert apply_settings(root, "[overrides.module-9]\ncache_mib = 9") == 2
+    assert "module-1, module-2" in capsys.readouterr().err
+    assert read_configurations(root) == before
+
+    apply.record_values(root, overrides={"module-9": {"cache_mib": 9}})
+    assert apply_settings(root, "[overrides.module-2]\ncache_mib = 9\n[overrides.kmip]\nmost_keys = 9") == 0

@@ -105,6 +105,15 @@ def test_nothing_writes_or_starts_between_the_copy_and_the_switch(host: Host) ->
     host.convert(try_both)
 
 
+def test_no_start_compares_a_file_with_its_copy_while_the_gate_replaces_them(host: Host, tmp_path: Path) -> None:
+    (host.source.parents[1] / "installation.toml").write_text(toml_io.dump(Installation("0", "r", "00", "url")))
+    move = tmp_path / "mv"
+    move.write_text(f'#!/bin/sh\n! flock --nonblock {host.configuration.with_name("applied")} true && /bin/mv "$@"\n')
+    move.chmod(0o755)
+    subprocess.run(host.switch.gate_command, check=True, env={"PATH": f"{tmp_path}:/usr/bin:/bin"})
+    assert host.configuration.read_text() == "new"
+
+
 def test_an_empty_file_does_not_count_as_the_old_database(host: Host) -> None:
     with pytest.raises(ForbiddenError, match="is empty"):
         host.switch.require_old_database()

@@ -16,7 +16,9 @@ from keystead.errors import OperatorError
 from keystead.host.config import applied, production
 from keystead.host.config.older_hosts import load_file
 from keystead.host.config.settings_file import list_changes, read_settings_file
+from keystead.host.config.toml_io import dump, read_fields, replace_fields
 from tests.release_files import RELEASES
+from tests.unit.admin.provision.host_files import list_public_files, read_all
 
 
 def unpack(name, folder):
@@ -82,13 +84,42 @@ def test_changes_after_going_back_are_migrated_until_the_upgrade_is_finished(hos
     assert not needs_migration(host.data)
 
 
-def test_a_protected_webhook_is_named_before_every_user_can_read_it(host):
-    prepend(host.directory / "coordinator.toml", 'notify = ["https://hooks.example/password"]')
+def test_a_protected_webhook_stays_protected_and_in_the_file_of_the_last_release(host):
+    file, url = host.directory / "coordinator.toml", "https://hooks.example/hook-secret"
+    prepend(file, f'notify = ["{url}"]')
+    file.chmod(0o640)
     assert not list(forecast_losses(host.data))
-    (host.directory / "coordinator.toml").chmod(0o640)
+    settings, _ = host.migrate()
+    assert settings.overrides["coordinator"]["notify"] == load_file(file).notify == [url]
+    assert not list_public_files(host.directory, "hook-secret")
+
+
+def test_a_password_in_the_url_of_the_database_is_named_with_a_step_that_works(host):
+    def use_database(url):
+        for name, configuration in host.read_files().items():
+            fields = {"repository", "register"} & read_fields(configuration).keys()
+            changed = replace_fields(configuration, dict.fromkeys(fields, url.replace("SERVICE", name)))
+            (host.directory / f"{name}.toml").write_text(dump(changed))
+
+    use_database("postgresql://keystead:db-secret@db.example/keystead")
+    before = read_all(host.root)
     (loss,) = forecast_losses(host.data)
-    assert "webhooks" in loss.what
-    assert "password" not in str(loss)
+    assert "coordinator.toml" in loss.what
+    assert "db-secret" not in str(loss)
+    with pytest.raises(OperatorError, match="has a password"):
+        migrate_host_settings(host.root)
+    assert read_all(host.root) == before
+
+    (parameter,) = (word for word in loss.next_step.split() if word.startswith("passfile="))
+    use_database(f"postgresql://keystead@db.example/keystead?{parameter}")
+    settings, record = host.migrate()
+    assert (settings.database, record.has_database_credentials) == ("postgresql://keystead@db.example/keystead", True)
+
+
+def test_the_migration_does_not_claim_a_file_that_it_could_not_write(host, capfd):
+    (host.directory / "keystead.toml").write_text("prot = 1")
+    migrate_host_settings(host.root)
+    assert "were not written to" in capfd.readouterr().err
 
 
 def test_an_invalid_file_is_named_before_anything_changes(host):
