@@ -21,6 +21,8 @@ GC_THRESHOLD_OBJECTS = 100_000
 SHELL_VARIABLES = (
     # Commands would act on the installation that the developer has selected.
     "KEYSTEAD_SHELL_DATA",
+    # No command would use the fork server, which also provides another disk, the moved clock and a target's faults.
+    "PYTHONPATH",
     # Typer and Rich would change the colors and the line breaks of the output.
     *("GITHUB_ACTIONS", "FORCE_COLOR", "PY_COLORS", "NO_COLOR", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),
     *("COLUMNS", "LINES", "TERMINAL_WIDTH", "TYPER_USE_RICH"),
