@@ -26,7 +26,7 @@ from keystead.host.config.production import (
     locate_configuration,
 )
 from keystead.host.config.service_table import SERVICES
-from keystead.host.config.settings_file import SETTINGS_FILE
+from keystead.host.config.settings_file import SETTINGS_FILE, spell_infinity
 from keystead.host.config.toml_io import load, read_fields
 from keystead.host.service_names import (
     AUDIT_ARCHIVER_SERVICE,
@@ -136,7 +136,7 @@ class ProductionHost:
             changed = {field: value for field, value in edited.items() if value != generated[field]}
             overrides[file.stem] = overrides.get(file.stem, {}) | changed
             file.write_bytes(copy.read_bytes())
-        record_values(self.root, overrides=overrides)
+        record_values(self.root, overrides=spell_infinity(overrides))
 
     def wait_for_authentication_service(self) -> None:
         """Wait until the service listens. Before that, a new host lacks the users, and serves through other hosts.

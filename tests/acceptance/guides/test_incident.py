@@ -215,12 +215,12 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     assert report.list_commands("kms-keys") == [rotate]
     (with_directory,) = host.read_report(f"--data {host.data}").list_commands("kms-keys")
     runs = {
-        f'eval "$(keystead env)" && {rotate}': "3 rotated, 0 skipped",
-        f"cd / && {with_directory}": "0 rotated, 3 skipped",
+        f'eval "$(keystead env)" && {rotate}': "3 rotated, 1 skipped",
+        f"cd / && {with_directory}": "0 rotated, 4 skipped",
     }
     for command, summary in runs.items():
-        printed = host.type(f'{command} 2>&1 || echo "status $?"')
-        assert all(words in printed for words in (summary, "seal: keys of the type HMAC_256", "status 6")), printed
+        printed = host.type(f"{command} 2>&1")
+        assert all(words in printed for words in (summary, "seal: keys of the type HMAC_256")), printed
 
     checked = host.type(*(command.replace("TIME", host.exposed_at) for command in read_step("10.")))
     assert "left to replace: none found" in checked

@@ -12,6 +12,7 @@ from keystead.host import service_names as names
 from keystead.host.config import production, schema
 from keystead.host.config.host_settings import HostSettings, TlsServerSettings
 from keystead.host.config.production import ProductionSettings
+from keystead.host.config.settings_file import spell_infinity
 from keystead.host.config.toml_io import read_fields, select_non_default_fields
 
 type Configurations = Mapping[str, Any]
@@ -202,14 +203,10 @@ def find_production_edits(settings: ProductionSettings, current: Configurations)
         for field, value in actual.items():
             if isinstance(value, dict):
                 rates = {key: item for key, item in value.items() if expected[field].get(key) != item}
-                edits[name] |= {field: {key: _spell_infinity(item) for key, item in rates.items()}} if rates else {}
+                edits[name] |= {field: spell_infinity(rates)} if rates else {}
             elif field == "modules":  # the host's own follow its commands
                 others = [address for address in value if address not in expected[field]]
                 edits[name] |= {field: others} if others else {}
             elif value is not None and value != expected[field]:
                 edits[name][field] = value
     return edits
-
-
-def _spell_infinity(value: object) -> object:
-    return "inf" if value == float("inf") else value

@@ -81,7 +81,7 @@ def convert_settings(values: Mapping[str, Any]) -> HostSettings:
     for name in values["kmip"] if isinstance(values.get("kmip"), dict) else ():
         require_known_name(name, kmip_fields, f"[kmip] has no setting {name}; other settings belong above it")
     try:
-        settings = msgspec.convert(_spell_infinity(values), HostSettings, dec_hook=decode_path)
+        settings = msgspec.convert(spell_infinity(values), HostSettings, dec_hook=decode_path)
     except msgspec.ValidationError as error:
         raise UsageError(str(error).replace("`$.", "`"), "see docs/reference/configuration.md") from None
     check_overrides(settings)
@@ -109,10 +109,10 @@ def has_database_password(text: str) -> bool:
     return any(map(_URL_WITH_PASSWORD.search, _DATABASE_URL.findall(text)))
 
 
-def _spell_infinity(value: Any) -> Any:  # noqa: ANN401 - of any field
+def spell_infinity(value: Any) -> Any:  # noqa: ANN401 - of any field
     """Return a value that JSON can hold, which has no number for a quota without a limit."""
     if isinstance(value, Mapping):
-        return {key: _spell_infinity(item) for key, item in value.items()}
+        return {key: spell_infinity(item) for key, item in value.items()}
     return "inf" if value == float("inf") else value
 
 
