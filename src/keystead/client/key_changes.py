@@ -105,7 +105,7 @@ def create_key(options: ConnectionOptions, key: CreateKeyOptions, *, yes: bool, 
                 if not if_missing or (existing := find_key(client, alias)) is None:
                     raise
         if not if_missing:
-            raise build_name_taken_error(key.name, existing["KeyState"])
+            raise build_name_taken_error(key.name, existing["KeyState"], offers_if_missing=True)
         from keystead.client.existing_keys import accept_existing_key  # noqa: PLC0415 - slow to import
 
         return accept_existing_key(client, existing, key)
@@ -266,16 +266,17 @@ def _discard_key_without_alias(client: KmsClient, arn: str, tell: Callable[..., 
         tell(f"the unused key {arn} is scheduled for deletion")
 
 
-def build_name_taken_error(name: str, state: str = "") -> errors.OperatorError:
+def build_name_taken_error(name: str, state: str = "", *, offers_if_missing: bool = False) -> errors.OperatorError:
     """Return the error for a name that belongs to a key in this state."""
     if state in {"PendingDeletion", "PendingReplicaDeletion"}:
         return errors.ForbiddenError(
             f"a key named {name} already exists, and is pending deletion",
             f"choose another name, or cancel the deletion: {format_command('key', 'undelete', name)}",
         )
+    accepting = "add --if-missing to accept that key, " if offers_if_missing and state == "Enabled" else ""
     return errors.ForbiddenError(
         f"a key named {name} already exists",
-        f"choose another name, or see it with {format_command('key', 'show', name)}",
+        f"choose another name, {accepting}or see it with {format_command('key', 'show', name)}",
     )
 
 

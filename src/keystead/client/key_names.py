@@ -105,7 +105,7 @@ def build_missing_key_error(problem: str, kind: type[OperatorError] = NotFoundEr
     return kind(
         f"{problem}; it may already be shredded or deleted, which removes its names",
         f"to see the IDs of the shredded keys, run on the host: {shredded}",
-        details=(f"check the name and --region: {format_command('key', 'list')} shows the keys",),
+        details=(f"check the name and --region: with the job view, {format_command('key', 'list')} shows the keys",),
     )
 
 

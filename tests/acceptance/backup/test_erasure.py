@@ -420,6 +420,7 @@ def test_the_default_key_of_a_removed_operator_is_refused_only_if_a_drop_is_due(
     host.run("shred finish --yes --key ada")
     host.run("shred finish --yes")
     assert "no erasure is pending" in host.messages
+    assert "no receipt is missing" in host.messages
 
 
 def test_a_key_that_was_shredded_after_its_rewrapping_gets_a_second_rotation(host):

@@ -69,6 +69,7 @@ def write_policy(file, *statements):
 def test_each_step_in_the_life_of_a_key_can_be_repeated(run, say, name):
     created, found = run_twice(run, "key create", name, "--if-missing")
     assert found == created | {"changed": False}
+    assert "add --if-missing" in say(f"key create {name}", ExitStatus.REFUSED)
     run_twice(run, "key tag", name, "team=red")
     run_twice(run, "key name", name, f"{name}-2")
     for removal in (f"key tag {name} --remove team", f"key name {name} --remove {name}-2"):
@@ -78,6 +79,7 @@ def test_each_step_in_the_life_of_a_key_can_be_repeated(run, say, name):
     for option in ("--every 90", "--never"):
         assert ["already" in say(f"key rotate {name} {option}") for _ in range(2)] == [False, True]
     run_twice(run, "key disable", name)
+    assert "--if-missing" not in say(f"key create {name}", ExitStatus.REFUSED)
     run_twice(run, "key delete", name, "--days", 20)
     assert "already pending deletion, and will be deleted on" in say(f"key delete {name}")
     assert "key undelete" in say(f"key delete {name} --days 7", ExitStatus.REFUSED)
@@ -91,6 +93,7 @@ def test_each_step_in_the_life_of_a_key_can_be_repeated(run, say, name):
         for unknown in (name, uuid.uuid4()):
             advice = say(f"{command} {unknown}", ExitStatus.NOT_FOUND)
             assert "may already be shredded" in advice
+            assert "with the job view" in advice
 
 
 def test_the_advice_for_an_unknown_name_finds_the_shredded_key(run, say, service, name):

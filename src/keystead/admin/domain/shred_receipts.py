@@ -94,7 +94,7 @@ def create_receipt(data: Path, shredded_key: str, key: Path | None, output: Path
     result = Result(
         report={"receipt": str(target), "signed_by": sorted(signature.member.hex() for signature in signatures)},
         changed=is_new,
-        headlines=[Remark(f"{'' if is_new else 'already '}signed by {len(signatures)} members: {target}")],
+        headlines=[Remark(f"{'' if is_new else 'already '}signed by {len(signatures)} modules: {target}")],
     )
     report = build_report(receipts.decode_receipt_body(body), domain.state, domain.state)
     if not report.outstanding:

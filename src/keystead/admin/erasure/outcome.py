@@ -62,7 +62,9 @@ def build_result(outcome: Outcome, place: str, output: Path) -> Result:
     if outcome.waiting_for:
         verdict.append(Remark("not finished; run this command again after these steps:", outcome.waiting_for))
     elif not outcome.receipts:
-        verdict.append(Remark(f"no erasure is pending in {place}, and {output} lacks no receipt"))
+        verdict.append(
+            Remark(f"no erasure is pending in {place}, and no receipt is missing from the directory {output}")
+        )
     return Result(
         report={field: getattr(outcome, field) for field in ("receipts", "backups", "waiting_for", "other_backups")},
         changed=bool(outcome.receipts or outcome.dropped or outcome.has_begun_rotation),
