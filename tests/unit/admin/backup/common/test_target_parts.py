@@ -35,7 +35,7 @@ def test_the_directory_of_a_stream_is_restored_with_its_segments_under_any_name(
         assert (report["opened_keys"], report["left_out"]) == (2, [])
     monkeypatch.chdir(host.stream)
     site.restore("--from", ".", "--data", site.folder / "restored")
-    assert f"backup setup --to {site.target} " in site.messages
+    assert f'"{site.target}"' in (site.folder / "restored/coordinator/restore.json").read_text()
 
 
 def test_a_copy_of_that_directory_has_a_gap_if_its_last_backup_does_not_open(site, host):
