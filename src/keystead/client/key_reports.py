@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from keystead.client.connection import connect
-from keystead.client.key_names import ALIAS_PREFIX, HELD_STATE, describe_key, explain_hold
+from keystead.client.key_names import ALIAS_PREFIX, HELD_STATE, describe_key, expand_key_name, explain_hold
 from keystead.errors import OperatorError, ServiceError
 from keystead.host.advice import format_command
 from keystead.host.client_options import ConnectionOptions
@@ -71,12 +71,15 @@ def show_key(options: ConnectionOptions, key: str) -> Result:
         problem, advice = explain_hold(key)
         remarks.append(Remark(problem, [advice]))
     hidden = ["(unknown while the key is held)" if is_held else "(you may not read this)"]
+    names = details.names
+    if names is None and not is_held and expand_key_name(key).startswith(ALIAS_PREFIX):
+        names = [f"{key} (you may not list its other names)"]
     schedule = (
         f"every {details.rotation_days} days, next at {details.next_rotation}" if details.rotation_days else "off"
     )
     fields = Fields(
         {
-            "name": hidden if details.names is None else details.names,
+            "name": hidden if names is None else names,
             "ARN": [details.arn],
             "state": [details.state],
             "suspension": [details.suspension] if details.suspension not in {None, "NONE"} else [],

@@ -507,7 +507,7 @@ def test_erasures_of_a_second_region_need_no_data_option(tmp_path):
         signer = f"--sign-with {europe}/operator/operator_key"
         host.run(f"domain request --data {europe} {signer} change-parameters --retirement 1s")
         host.require_no_drop("--yes", ExitStatus.WAITING, "eu-west-1: the drop needs a new backup")
-        assert "must be rewrapped" not in host.messages
+        assert "must be re-encrypted" not in host.messages
         (tmp_path / "TARGET").mkdir()
         host.follow_advice()
         assert host.run("shred finish --yes").count("SHRED_COMPLETE") == 2

@@ -56,7 +56,7 @@ def test_make_up_turns_on_events_roles_and_the_domain_view(tmp_path: Path) -> No
                 assert member in call_extension_operation(named["AWS_ENDPOINT_URL_KMS"], named, operation, {})
             status = run_keystead_command("status", "--data", str(data))
             assert status.returncode == 0
-            assert "isolation: one user (development)" in status.stdout
+            assert "run with one user (development)" in status.stdout
             subprocess.run(["git", "init", "-q"], cwd=tmp_path, check=True)
             assert not subprocess.check_output(["git", "status", "--porcelain", "--", data], cwd=tmp_path)
         finally:

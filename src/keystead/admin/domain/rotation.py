@@ -37,12 +37,18 @@ from keystead.transport.clients.coordinator_client import fetch_rotation_status,
 from keystead.transport.unix import UnixNetwork
 
 _PROGRESS_INTERVAL_SECONDS: Final = 1.0
-_MEANING_BY_STAGE: Final = {
+_TEXT_BY_CAUSE: Final = {
+    "order": "begun on request",
+    "age": "begun because of the domain key's age",
+    "operations": "begun because of how often the domain key was used",
+}
+_TEXT_BY_STAGE: Final = {
+    "added": "the new domain key is created",
     "fenced": "nothing new is stored under the old domain key",
     "resealing": "the keys are being encrypted under the new domain key",
     "resealed": "the keys are now encrypted under the new domain key",
-    "retired": "the old domain key is out of use, but not destroyed yet",
-    "aborted": "no more keys are rewrapped, and the old domain key stays until another rotation",
+    "retired": "retired (the old domain key is out of use, but not destroyed yet)",
+    "aborted": "aborted (no more keys are re-encrypted, and the old domain key stays until another rotation)",
 }
 _RUNNING_STAGES: Final = frozenset(
     stage.name.lower()
@@ -211,12 +217,12 @@ def describe_rotation(report: RotationReport) -> Iterator[str | Highlight]:
     if not report.number:
         yield f"no domain key has been rotated yet; next: {format_command('rotation', 'begin')}"
         return
-    meaning = f" ({_MEANING_BY_STAGE[report.stage]})" if report.stage in _MEANING_BY_STAGE else ""
-    stage = f"rotation {report.number} ({report.cause}): {report.stage}{meaning}"
+    cause = _TEXT_BY_CAUSE.get(report.cause, report.cause)
+    stage = f"rotation {report.number} ({cause}): {_TEXT_BY_STAGE.get(report.stage, report.stage)}"
     yield Highlight(f"{stage}, paused; to continue: {format_command('rotation', 'resume')}") if report.paused else stage
-    yield f"keys       {report.done} rewrapped, {report.left} left{_format_rate(report)}"
+    yield f"keys       {report.done} re-encrypted, {report.left} left{_format_rate(report)}"
     if report.left_behind:
-        yield f"shredding  {report.left_behind} keys marked for shredding are not rewrapped"
+        yield f"shredding  {report.left_behind} keys marked for shredding are not re-encrypted"
     yield from _describe_healing(report.healing)
     if report.trouble:
         yield Highlight(f"problem    {report.trouble}", "red")
@@ -228,7 +234,7 @@ def describe_rotation(report: RotationReport) -> Iterator[str | Highlight]:
             )
     if report.stage == RotationStage.RESEALED.name.lower() and not report.paused and not report.trouble:
         yield (
-            "the coordinator retires the old domain keys next, by default after a minute, "
+            "the old domain keys go out of use next, by default after a minute, "
             "unless the rules require a quorum for that"
         )
     yield from _describe_drop(report)
@@ -271,7 +277,7 @@ async def _follow_progress() -> RotationStatus:
     from keystead.output.rich_console import create_progress_bar  # noqa: PLC0415 - rich is slow to import
 
     with create_progress_bar() as progress:
-        bar = progress.add_task("rewrapped", total=None, pace="")
+        bar = progress.add_task("re-encrypted", total=None, pace="")
         while True:
             status = await fetch_rotation_status(UnixNetwork(), format_socket_address(COORDINATOR_SERVICE))
             progress.update(

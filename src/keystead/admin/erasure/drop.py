@@ -307,7 +307,7 @@ def back_up_new_secrets(run: Run) -> None:
 
 def _show_consequences(run: Run, scope: Scope, erasures: Sequence[Erasure]) -> None:
     doomed = [erasure.describe() for erasure in erasures if erasure.key in scope.erasures]
-    lost = "older copies of expired, deleted or suspended key material"
+    lost = "older copies of key material that has expired, or that its owner has deleted or locked away"
     run.dialog.report_progress(
         f"domain keys to drop: {len(scope.domain_keys)}; afterwards, the active modules of {run.region} "
         f"can no longer recover {lost}{', or these keys:' if doomed else ''}",

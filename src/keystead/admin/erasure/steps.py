@@ -51,8 +51,10 @@ def explain_wait(status: RotationStatus) -> str:
     if stage is RotationStage.RETIRED:
         return next(iter(status.obstacles), "it is not finished")
     if stage is RotationStage.RESEALED:
-        return "all keys are rewrapped; the old domain keys are retired next, by default after a minute"
-    return f"keys left to rewrap: {status.left}" if status.left else "the services are changing to the new domain key"
+        return "all keys are re-encrypted; the old domain keys go out of use next, by default after a minute"
+    if status.left:
+        return f"keys left to re-encrypt: {status.left}"
+    return "the services are changing to the new domain key"
 
 
 def find_spared_keys(erasures: Sequence[Erasure]) -> dict[DomainKeyId, Erasure]:

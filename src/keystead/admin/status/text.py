@@ -89,7 +89,7 @@ def _describe_service(report: StatusReport, data: Path) -> Iterator[str]:
     if report.identity:
         yield f"identity   {report.identity}"
     guide = "; for production: keystead help production" if report.isolation == SHARED_USER_ISOLATION else ""
-    yield f"isolation: {report.isolation}{guide}"
+    yield f"services   run with {report.isolation}{guide}"
     if report.hosts:
         disconnected = ", ".join(host.name for host in report.hosts if not host.connected)
         state = f"not connected: {disconnected}" if disconnected else "all connected"
@@ -104,7 +104,7 @@ def _describe_keys(report: StatusReport, now: int) -> Iterator[str]:
     yield f"keys       {'unknown' if report.keys is None else report.keys}"
     yield from describe_erasures(report.erasures)
     if report.journal is not None:
-        yield f"journal    {journal_reach.describe_journal_reach(report.journal)}"
+        yield f"change log {journal_reach.describe_journal_reach(report.journal)}"
     if report.events_since is not None:
         yield f"events     {describe_event_reach(report.events_since, now)}"
 

@@ -487,7 +487,7 @@ keystead is ready ({seconds:.1f} s)
   account      {plan.account_id}
   access key   {access_key}
   data         {plan.data}{warning}
-  isolation:   {endpoint.SHARED_USER_ISOLATION}
+  services:    run with {endpoint.SHARED_USER_ISOLATION}
 
 {next_steps}
 """

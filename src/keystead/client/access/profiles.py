@@ -200,7 +200,7 @@ def write_profile(
     try:
         with ExitStack() as files:
             # The files are opened first, so that a wrong path creates no access key whose secret nobody has.
-            advice = "choose another file with --output"
+            advice = "if an earlier run wrote it, use that profile; for another one, name a new file with --output"
             if not any(key.active for key in user.keys):
                 files.enter_context(mark_unfinished(path, overwrite=overwrite))
                 overwrite = True

@@ -478,7 +478,10 @@ def _warn_of_dropped_key(before: DomainState, change: change_request.DropDomainK
     if offline:
         yield f"no shredding is complete until these recovery members renew their sealing keys: {offline}"
     yield "customer keys that were deleted before the rotation can no longer be undeleted"
-    yield "the modules' root secrets are replaced: take a new backup afterwards, and renew any separate copy of them"
+    yield (
+        "the modules' root secrets are replaced: renew any separate copy of them; "
+        "a new backup follows by itself, unless you have no automatic backups and must take it"
+    )
     yield from _warn_of_outdated_hsm_backups(before.members)
 
 

@@ -207,7 +207,7 @@ def list_reasons_to_keep_old_keys(
     reasons = []
     wait_ms = rotation.retired + state.parameters.retirement_ms - now
     if rotation.stage is not RotationStage.RETIRED:
-        reasons.append(Failure("all keys must be rewrapped, and the old domain keys retired"))
+        reasons.append(Failure("all keys must be re-encrypted, and the old domain keys out of use"))
     if live:
         reasons.append(Failure(f"{live} keys still depend on the old domain keys"))
     if rotation.stage is RotationStage.RETIRED and wait_ms > 0:

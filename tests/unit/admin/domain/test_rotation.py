@@ -39,7 +39,7 @@ STATUS = RotationStatus(
     number=2,
     orders=3,
     stage="resealing",
-    cause="ordered",
+    cause="order",
     begun=1_700_000_000_000,
     paused=False,
     limit=500,
@@ -146,9 +146,9 @@ def test_status_is_printed_as_text_and_as_json(data: Path, capsys: pytest.Captur
     """The output has progress, rate and time left."""
     assert run_rotation_command("status", "--data", data) == 0
     printed = capsys.readouterr().out
-    assert "rotation 2 (ordered): resealing" in printed
-    assert "1000 rewrapped, 9000 left (450 per second, at most 500, 20 s left)" in printed
-    assert "4 keys marked for shredding are not rewrapped" in printed
+    assert "rotation 2 (begun on request): the keys are being encrypted under the new domain key" in printed
+    assert "1000 re-encrypted, 9000 left (450 per second, at most 500, 20 s left)" in printed
+    assert "4 keys marked for shredding are not re-encrypted" in printed
     assert "a backup is to be made" in printed
     assert run_rotation_command("status", "--data", data, "--json") == 0
     report = json.loads(capsys.readouterr().out)
@@ -219,5 +219,5 @@ def test_the_wait_before_retirement_is_explained(capsys, paused):
         )
     )
     printed = " ".join(capsys.readouterr().out.split())
-    assert ("retires the old domain keys next" in printed) != paused
+    assert ("old domain keys go out of use next" in printed) != paused
     assert ("unless the rules require a quorum" in printed) != paused

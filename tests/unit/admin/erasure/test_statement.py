@@ -88,6 +88,18 @@ def test_an_old_receipt_gets_the_signatures_of_the_present_modules(site):
     assert "All 3 modules" in site.verify()
 
 
+def test_a_second_run_accepts_only_the_same_statement(site):
+    site.write("--note", "Acme")
+    content = site.output.read_bytes()
+    assert "already has this statement" in site.write("--note", "Acme")
+    again = ("shred", "verify", site.folder / "receipt", "--statement", site.output, "--data", site.folder, "--note")
+    assert "already exists" in site.run(*again, "Other", status=ExitStatus.REFUSED)
+    assert site.output.read_bytes() == content
+    for other in (content.replace(b"could write", b"cannot write"), b"\xff no statement", b""):
+        site.output.write_bytes(other)
+        assert "already exists" in site.run(*again, "Acme", status=ExitStatus.REFUSED)
+
+
 def test_every_active_module_must_sign(site):
     site.responding = site.domain.hosts[:1]
     assert "did not sign" in site.write(status=ExitStatus.UNREACHABLE)

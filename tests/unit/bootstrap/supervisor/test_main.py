@@ -36,7 +36,7 @@ def test_the_banner_shows_client_settings_and_service_isolation() -> None:
         "account": "123456789012",
         "access key": "AKIAEXAMPLE, whose secret keystead env --data /data prints",
         "data": "/data",
-        "isolation:": "one user (development)",
+        "services:": "run with one user (development)",
     }
 
 

@@ -139,7 +139,7 @@ def test_a_drop_without_obstacles(states: dict[str, DomainState]) -> None:
 @pytest.mark.parametrize(
     ("changed", "live", "backups", "now", "words"),
     [
-        ({"stage": RotationStage.RESEALED}, 0, [NO_DOMAIN_KEYS], NOW - 1, "must be rewrapped"),
+        ({"stage": RotationStage.RESEALED}, 0, [NO_DOMAIN_KEYS], NOW - 1, "must be re-encrypted"),
         ({}, 3, [NO_DOMAIN_KEYS], NOW, "3 keys still depend"),
         ({}, 0, [NO_DOMAIN_KEYS], NOW - 1, "retired for 1 s more"),
         ({}, 0, [], NOW, "there is no backup"),

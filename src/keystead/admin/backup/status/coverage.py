@@ -32,7 +32,7 @@ def list_uncovered(
         uncovered.append("key material in custom key stores")
     uncovered.append("audit trails")
     if configuration := production.find_configuration_directory(data):
-        uncovered.append(f"paths, trust pins and comments in {configuration}")
+        uncovered.append(f"comments and host-specific settings in {configuration}")
     return uncovered
 
 

@@ -73,7 +73,7 @@ def test_a_backup_that_a_rollback_has_paused_does_not_blame_the_target():
 
 def test_the_backups_lack_only_a_part_of_the_configuration(tmp_path):
     uncovered = coverage.list_uncovered(tmp_path / "var/lib/keystead", SOUND.endpoint, None, {})
-    assert f"paths, trust pins and comments in {tmp_path}/etc/keystead" in uncovered
+    assert f"comments and host-specific settings in {tmp_path}/etc/keystead" in uncovered
 
 
 def test_the_archiver_of_a_pod_is_judged_like_that_of_a_host():

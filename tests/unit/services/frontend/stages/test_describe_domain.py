@@ -187,7 +187,7 @@ def test_a_rotation_and_a_backup_are_described_despite_a_damaged_token(domain, r
     }
     rotation = answer["Rotation"]
     assert (rotation["Stage"], rotation["Cause"], rotation["IsPaused"]) == ("PLANNED", "AGE", True)
-    assert rotation["Obstacles"] == ["all keys must be rewrapped, and the old domain keys retired"]
+    assert rotation["Obstacles"] == ["all keys must be re-encrypted, and the old domain keys out of use"]
     assert "KeysPerSecond" not in rotation
 
 
