@@ -492,12 +492,14 @@ def restart_in_old_format(lookup: EventLookupHost) -> None:
         host.level = None
         with patch.object(vault, "MIN_WRITTEN_FORMAT_LEVEL", 1):
             host.start()
+        host.module.trail.enable_per_account_hash_chains = lambda: None  # as the modules of that time
     lookup.front_ends = lookup.make_front_ends()
 
 
 def finish_upgrade(lookup: EventLookupHost) -> None:
     """Have a coordinator tell the modules the newest format level."""
     for host in lookup.hosts.values():
+        vars(host.module.trail).pop("enable_per_account_hash_chains", None)
         host.call(UseFormatLevel(MAX_SUPPORTED_FORMAT_LEVEL))
 
 
