@@ -149,6 +149,12 @@ class SimLoop(asyncio.BaseEventLoop):
         self._ready.clear()
         self._ready.extend(runnable)
 
+    def _asyncgen_finalizer_hook(self, generator: Any) -> None:
+        """Close an abandoned generator. The base makes the coroutine at once, and warns if the loop then ends first."""
+        self._asyncgens.discard(generator)
+        if not self.is_closed():
+            self.call_soon_threadsafe(lambda: self.create_task(generator.aclose()))
+
     def _write_to_self(self) -> None:
         """Do nothing: the loop never sleeps."""
 

@@ -77,7 +77,7 @@ def test_nothing_is_destroyed_until_the_operator_confirms_the_clock(tmp_path):
         signing = ("--sign-with", str(data / "operator" / "operator_key"))
         result = run_keystead_command(*undelete[:2], *signing, *undelete[2:-1], needed)
         assert result.returncode == ExitStatus.DONE, result.stderr
-        wait_until(lambda: f"held: {unneeded};" in find_hold(data))
+        wait_until(lambda: f"not destroyed yet: {unneeded};" in find_hold(data))
         run(data, "backup", "now")
         assert all(file.exists() for file in backups)
         assert "archived part removed" not in service.read_logs()
