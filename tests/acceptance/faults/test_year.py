@@ -92,7 +92,7 @@ def stay_down_for_a_month(host: AgingHost) -> None:
     host.clock.advance(30 * DAY_MS)
     host.start()
     host.wait_for_backup()
-    host.wait_for_check("held", key)
+    host.wait_for_check("not destroyed yet", key)
     assert len(backups - set(host.list_backups())) <= 1, "the new backup displaces at most one"
     host.confirm_clock()
     host.wait_for_check()
@@ -129,7 +129,7 @@ def run_a_year_ahead(host: AgingHost) -> None:
     backups = {backup for backup in host.list_backups() if backup.taken > host.clock.now() - 7 * DAY_MS}
     host.move_clock(YEAR_MS)
     host.wait_for_backup()
-    host.wait_for_check("held", key)
+    host.wait_for_check("not destroyed yet", key)
     host.move_clock(-YEAR_MS)
     assert backups <= set(host.list_backups())
     require_decrypted(host.service, [ciphertext])

@@ -68,7 +68,7 @@ def test_unused_keys_are_named_and_held_until_they_are_revived_or_shredded(tmp_p
             shown = run("key", "show", idle)
             (refused,), (marked,) = re.findall(r"shredding due +(\S+)", shown), re.findall(r"least until +(\S+)", shown)
             assert f"{idle} has been refused since {refused}, but is not destroyed before {marked}" in read_status()
-            assert "held" not in run_keystead_command("status", "--check", "--data", str(data)).stdout
+            assert "not destroyed" not in run_keystead_command("status", "--check", "--data", str(data)).stdout
             finish = ("shred", "finish", "--yes", "--no-wait", "--output", tmp_path / "receipts", "--data", data)
             assert f"{idle} has been refused" in run(*finish, status=ExitStatus.WAITING)
 
