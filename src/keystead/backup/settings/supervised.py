@@ -13,7 +13,7 @@ from keystead.backup.settings.shared import SettingPath
 from keystead.errors import OperatorError
 from keystead.host.config import settings_file
 from keystead.host.config.host_settings import HostSettings
-from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory
+from keystead.host.data_directory import REGIONS_DIRECTORY, DataDirectory, find_main_data_directory
 from keystead.host.small_files import read_small_file
 from keystead.host.system import HostDisk
 
@@ -116,7 +116,8 @@ def describe_lost_settings(data: Path, *, is_production: bool) -> Iterator[str]:
         yield f"this host uses copies of your certificates in {data / _TLS_DIRECTORY}, which nothing renews"
     if others:
         yield f"warning: this host does not inherit the settings {', '.join(others)}"
-    if not is_production and (places := list_held_places(data)):
+    has_settings_file = not is_production and find_main_data_directory(data) == data  # a further region has none
+    if has_settings_file and (places := list_held_places(data)):
         yield f"this host uses {', '.join(places)} only once it has taken over"
 
 
