@@ -408,7 +408,7 @@ def test_a_change_that_is_under_way_cannot_be_cancelled(page, service, kms):
     held[0].continue_()
     finish = page.get_by_text("keystead shred finish")
     expect(finish).to_be_visible()
-    assert "began a domain key rotation" in run_shown_command(service, finish).stderr
+    assert "domain keys to drop: " in run_shown_command(service, finish).stderr
 
 
 def test_a_stale_page_removes_no_alias_of_another_key(page, kms):

@@ -10,12 +10,13 @@ from keystead.core.domain.state import DomainState
 _SHORT_ID_HEX_DIGITS = 16
 
 
-def _format_plain_command(*words: str) -> str:
-    return " ".join(("keystead", *words))
+def _mark_command(*words: str) -> str:
+    """Return a command in backticks, so that the command line that prints it adds the installation."""
+    return f"`keystead {' '.join(words)}`"
 
 
 def report_unreadable_keys(
-    used_domain_keys: Collection[bytes], state: DomainState, format_command: Callable[..., str] = _format_plain_command
+    used_domain_keys: Collection[bytes], state: DomainState, format_command: Callable[..., str] = _mark_command
 ) -> Iterator[tuple[str, str]]:
     """Yield a problem and its remedy for each domain key that stored keys need but that modules cannot use.
 
