@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import signal
 import subprocess
 import time
@@ -115,7 +116,8 @@ class ProductionHost:
                     f"={folder}", f"={self.root}{folder}"
                 )
             text = text.replace("/run/keystead", str(run))
-            if path.stem in self._further_ports and "\nport = " not in text:
+            if path.stem in self._further_ports:  # a joined host has inherited the first one's
+                text = re.sub(r"(?m)^port = .*\n", "", text)
                 text = f"port = {self._further_ports[path.stem]}\n{text}"
             if path.stem == HOST_LINK_SERVICE:
                 text = text.replace('"0.0.0.0"', f'"{self._reached_at}"\nport = {self.link_port}')

@@ -152,7 +152,8 @@ def test_automatic_backups_of_the_last_release_raise_no_false_alarm(tmp_path: Pa
             ]
             return [finding["code"] for finding in findings if finding["severity"] != "note"]
 
-        wait_until(lambda: list_failures() == forecast)
+        # Only the last release takes the test's second disk for memory, and the migration orders a new backup.
+        wait_until(lambda: list_failures() == [code for code in forecast if code != "backup-target-on-host"])
     run_twice(run_keystead_command, "upgrade undo", "--data", data)
     with running_keystead(data):
         wait_until(lambda: "not in this version" not in show_status(data).stdout)
