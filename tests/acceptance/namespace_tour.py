@@ -100,7 +100,7 @@ DOMAIN = (
     Step("domain request drop-domain-key 00000000", "matches no domain key", ExitStatus.NOT_FOUND),
     Step("domain request add-host empty.json", "is not in the format", ExitStatus.REFUSED),
     Step("domain request remove-host host-b", "there is no host", ExitStatus.NOT_FOUND),
-    Step("domain request abandon", "no domain change", ExitStatus.NOT_FOUND),
+    Step("domain request abandon", "none to abandon"),
     Step("domain request discard-damaged payroll", "are not damaged"),
     Step("domain request undelete-keys payroll"),
     Step(f"{_SIGNED} remove-module module-3", "publish the new statement fingerprint"),

@@ -9,6 +9,7 @@ from keystead.cli.command_line import CommandLine
 from keystead.errors import UsageError
 from keystead.host import service_names
 from keystead.host.commands.row import Command, Kubernetes, Place
+from keystead.host.exit_status import ExitStatus
 
 _POD_ROLES: Final = {
     Kubernetes.COORDINATOR: service_names.COORDINATOR_SERVICE,
@@ -59,9 +60,11 @@ def _run_with_mirror(line: CommandLine, cluster: Cluster, invoke: Invoke, *, rea
 
     depth = next(len(level.path) for level in line.levels if level.takes("--data"))
     with open_mirror(cluster) as data, ExitStack() as stack:
-        if reads_trails:
-            stack.enter_context(open_pods(cluster, has_archive=line.has("--archive")))
-        return invoke([*line.arguments[:depth], "--data", str(data), *line.arguments[depth:]])
+        missing_records = stack.enter_context(open_pods(cluster)) if reads_trails else None
+        status = invoke([*line.arguments[:depth], "--data", str(data), *line.arguments[depth:]])
+    if missing_records and not line.has("--archive") and status in {ExitStatus.DONE, ExitStatus.WAITING}:
+        raise missing_records
+    return status
 
 
 def _build_refusal(row: Command) -> UsageError:

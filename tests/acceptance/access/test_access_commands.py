@@ -396,7 +396,7 @@ def test_the_job_create_leads_to_no_other_key(run, key: str, user: str) -> None:
     policy = json.dumps({"Statement": {"Effect": "Allow", "Principal": principal, "Action": "kms:*", "Resource": "*"}})
     create = f"key create {user}/own --profile {user}"
     Path("policy").write_text(policy)
-    own = run(f"{create} --policy policy").strip()
+    own = run(f"{create} --policy policy").split()[0]
     other = json.loads(run(f"key show {key} --json"))["arn"]
     for operation, members in (
         ("CreateAlias", {"AliasName": f"alias/{user}/other", "TargetKeyId": other}),

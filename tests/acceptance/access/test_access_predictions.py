@@ -8,9 +8,8 @@ from random import Random
 from typing import Any, NamedTuple
 
 import pytest
-from typer.main import get_command
 
-from keystead.cli import access, policy, principal
+from keystead.cli.app import run_cli
 from keystead.client.kms_client import KmsClient, build_credentials
 from keystead.errors import ServiceError
 from tests.acceptance.probes import wait_until
@@ -152,11 +151,9 @@ def compare_with_requests(run, key: str, callers: list[Caller]) -> None:
 @pytest.mark.parametrize("repetition", range(choose_repetitions(1, 10)))
 def test_predictions_agree_with_real_requests(repetition: int, tmp_path: Path, monkeypatch, capfd) -> None:
     data = tmp_path / f"data-{repetition}"
-    # Building the parser takes longer than most commands.
-    groups = {module.app.info.name: get_command(module.app) for module in (access, policy, principal)}
 
     def run(group: str, *words: str) -> Any:
-        groups[group].main([*words, "--data", str(data), "--json"], standalone_mode=False)
+        run_cli([group, *words, "--data", str(data), "--json"])
         printed = capfd.readouterr()
         assert printed.out, printed.err
         return json.loads(printed.out)

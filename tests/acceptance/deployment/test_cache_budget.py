@@ -8,7 +8,7 @@ import pytest
 
 from keystead.core.policy.key_policy import build_default_policy
 from keystead.identifiers import AccountId
-from tests.acceptance.service import running_keystead
+from tests.acceptance.service import change_settings, running_keystead
 from tests.acceptance.service_processes import find_free_port
 
 pytestmark = pytest.mark.slow
@@ -19,9 +19,7 @@ def test_services_stay_within_a_configured_budget_and_report_it(tmp_path: Path) 
     with running_keystead(data):
         pass
     names = ("module-1", "module-2", "authentication", "cryptography")
-    for name in names:
-        (file,) = data.rglob(f"{name}.toml")
-        file.write_text("cache_mib = 1\n" + file.read_text())
+    change_settings(data, overrides={name: {"cache_mib": 1} for name in names})
     policy = build_default_policy(AccountId("000000000000")).ljust(32_000)
     with running_keystead(data, "--metrics-port", str(port), "--cores", "2") as service:
         client = service.create_client()

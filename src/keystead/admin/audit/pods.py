@@ -16,7 +16,7 @@ from keystead.host.service_names import (
     SECURITY_MODULE,
     list_initial_modules,
 )
-from keystead.host.terminal import ExitStatus, print_message
+from keystead.host.terminal import print_message
 from keystead.output.coverage import Unread
 
 _OPEN_PODS: Final[ContextVar[Sequence[PodDirectory]]] = ContextVar("pods", default=())
@@ -24,8 +24,8 @@ UNREAD_PODS: Final[ContextVar[Sequence[str]]] = ContextVar("unread pods", defaul
 
 
 @contextmanager
-def open_pods(cluster: Cluster, *, has_archive: bool) -> Iterator[None]:
-    """Connect to the pods for one command. Without an archive, raises UnreachableError afterwards if one is away."""
+def open_pods(cluster: Cluster) -> Iterator[UnreachableError | None]:
+    """Connect to the pods for one command. If one is away, yield the error with which a successful command ends."""
     # A pod that is being replaced is not listed, so only its StatefulSet shows that it is missing.
     replicas = cluster.count_replicas()
     unread = {*list_initial_modules(replicas.get(format_host_name(SECURITY_MODULE), 0))}
@@ -42,13 +42,8 @@ def open_pods(cluster: Cluster, *, has_archive: bool) -> Iterator[None]:
                     print_message(error.problem)
         stack.callback(UNREAD_PODS.reset, UNREAD_PODS.set(sorted(unread)))
         problem = f"records are missing, because the volumes of {', '.join(sorted(unread))} cannot be read"
-        try:
-            yield
-        except SystemExit as result:  # with which every command ends
-            if unread and not has_archive and result.code in {None, ExitStatus.DONE, ExitStatus.WAITING}:
-                advice = f"check {cluster.format_command('get', 'pods')}, or add --archive"
-                raise UnreachableError(problem, advice) from None
-            raise
+        advice = f"check {cluster.format_command('get', 'pods')}, or add --archive"
+        yield UnreachableError(problem, advice) if unread else None
 
 
 def list_open_pods(role: str) -> list[PodDirectory]:
