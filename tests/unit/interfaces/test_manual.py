@@ -56,7 +56,7 @@ def test_a_warning_of_an_installed_program_says_how_to_read_its_page(show, monke
 
 @pytest.mark.parametrize(
     ("name", "expected"),
-    [("production", "From nothing to"), ("how-to/upgrade", "Upgrade and downgrade"), ("upgrade", "Usage:")],
+    [("production", "Set up a production host"), ("how-to/upgrade", "Upgrade and downgrade"), ("upgrade", "Usage:")],
 )
 def test_a_page_needs_no_suffix_unless_a_command_has_its_name(
     name: str, expected: str, capsys: pytest.CaptureFixture[str]

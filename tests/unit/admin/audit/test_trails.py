@@ -302,6 +302,7 @@ def test_an_intact_audit_trail_passes_verification(shell: Shell) -> None:
         "trouble": "",
         "breaks": [],
         "domain": DOMAIN,
+        "changed": False,
         "absent_writers": [],
         "conclusion": {"verdict": "intact", "since": format_second(1), "until": format_second(6), "exceptions": []},
     }
