@@ -32,12 +32,13 @@ const SYNONYMS = {
 };
 /** Queries that lead to a page in docs, although other pages use these words more, or in another sense. */
 const KEYWORDS = {
-    "how-to/audit-trail": "compliance, splunk, syslog",
+    "how-to/audit-trail": "compliance, siem, splunk, syslog",
     "how-to/back-up-and-restore": "snapshot, export keys, which backup, backup types, backup strategy",
     "how-to/clients": "golang, python, java, javascript, nodejs, dotnet, library, integration",
     "how-to/development-and-ci": "mock, emulator, testing, local",
     "how-to/disaster-recovery": "dr, server died, dead server, dead host, host down, host failure, outage",
     "how-to/give-access": "permissions, api key, acl, access control, authorization, least privilege, multi tenant",
+    "how-to/hardware-security-modules": "pkcs11",
     "how-to/health-and-metrics": "healthcheck, observability, dashboard, liveness",
     "how-to/install": "air gapped, airgap, offline, download, setup",
     "how-to/join-hosts": "cluster, scale out, scaling, replication, multi node",
