@@ -30,11 +30,15 @@ PAGES = "incidents*.md"
 _KEY_TABLES = ("domain_keys", "keys", "key_tokens", "key_attachments", "journal", "journal_pending")
 
 
+def find_heading(beginning: str) -> str:
+    text = "".join(path.read_text() for path in (pages.REPOSITORY / "docs/how-to").glob(PAGES))
+    (heading,) = [line.lstrip("# ") for line in text.splitlines() if line.lstrip("#").startswith(f" {beginning}")]
+    return heading
+
+
 def read_step(heading: str) -> list[str]:
     """Return the commands under the heading that begins like this."""
-    text = "".join(path.read_text() for path in (pages.REPOSITORY / "docs/how-to").glob(PAGES))
-    (whole,) = [line.lstrip("# ") for line in text.splitlines() if line.lstrip("#").startswith(f" {heading}")]
-    return pages.read_commands(PAGES, whole)
+    return pages.read_commands(PAGES, find_heading(heading))
 
 
 class Report:

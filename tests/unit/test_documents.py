@@ -104,6 +104,12 @@ def test_the_readme_and_the_handbook_stay_short() -> None:
     assert len((ROOT / "README.md").read_text().split()) <= 800
 
 
+@pytest.mark.parametrize("page", list_handbook_pages(), ids=lambda path: path.stem)
+def test_no_command_of_the_handbook_filters_its_output(page: Path) -> None:
+    """The reader must see what the page shows. ``...`` stands for the lines that it leaves out."""
+    assert re.findall(r"^(?:\$ | {4}).*\| *(?:cut|grep|head|tail)\b.*", page.read_text(), re.MULTILINE) == []
+
+
 @pytest.mark.parametrize("page", ["README.md", "docs/how-to/README.md"])
 def test_the_first_pages_lead_to_the_concepts_the_glossary_and_production(page: str) -> None:
     linked = {Path(target.partition("#")[0]).name for target in LINK.findall((ROOT / page).read_text())}

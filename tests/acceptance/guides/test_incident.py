@@ -22,7 +22,7 @@ from keystead.transport.modules.session_keeper import SessionRenewer
 from keystead.transport.unix import UnixNetwork
 from tests.acceptance import incident
 from tests.acceptance.domain_operator import remove_delay_before_retirement
-from tests.acceptance.guides.transcripts import run_in_one_shell
+from tests.acceptance.guides.transcripts import is_shown, run_in_one_shell
 from tests.acceptance.incident import Ciphertexts, KeptCopy, Report, read_step
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.production_hosts import retry_until_success
@@ -62,6 +62,13 @@ class Host:
     def type(self, *commands: str) -> str:
         script = "\n".join(("data=$PWD/keystead-data", *commands))
         return "\n".join(run_in_one_shell([script], self.folder)[0])
+
+    def type_step(self, heading: str, *commands: str) -> str:
+        """Type the commands, and require the output that the guide shows under the heading."""
+        (shown,) = pages.read_listings(incident.PAGES, incident.find_heading(heading), "text")
+        printed = self.type("{", *commands, "} 2>&1")
+        assert is_shown(printed.splitlines(), shown.splitlines()), printed
+        return printed
 
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         return run_keystead_command(*shlex.split(command.removeprefix("keystead ")), cwd=self.folder)
@@ -182,19 +189,19 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     host.type(pages.substitute("\n".join((*read_step("1."), *read_step("2."))), values))
     host.require_left("recovery-key")
 
-    host.type(*read_step("3.")[:2])
+    host.type_step("3.", *read_step("3."))
     host.recovery_key = "new.key"
     host.require_left("operator-key")
 
-    host.type(*read_step("4."), "cp cy operator_key")
+    host.type_step("4.", *read_step("4."), "cp cy operator_key")
     host.require_left("module")
 
     (replace_keys,) = read_step("On one host")
-    host.type(f"{replace_keys.replace('TIME', host.exposed_at)} --yes")
+    host.type_step("On one host", f"{replace_keys.replace('TIME', host.exposed_at)} --yes")
     host.require_left("domain-key")
 
     begin, drop = read_step("6.")
-    host.type(begin, f"{drop} --yes")
+    host.type_step("6.", begin, f"{drop} --yes")
     host.require_left("tls-key")
 
     host.stop()
@@ -203,7 +210,7 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
     host.require_left("identity-store")
 
     replace_keys, *issuing = read_step("8.")
-    host.type(replace_keys)
+    host.type_step("8.", replace_keys)
     host.require_left("access-key")
     host.type(*(command.replace("APP", "app") for command in issuing))
     assert "nothing to retire" in host.type(f"{issuing[-1].replace('APP', 'app')} 2>&1")  # as if step 1 had revoked it
@@ -222,8 +229,7 @@ def follow_procedure(host: Host, old_key_id: str) -> None:
         printed = host.type(f"{command} 2>&1")
         assert all(words in printed for words in (summary, "seal: keys of the type HMAC_256")), printed
 
-    checked = host.type(*(command.replace("TIME", host.exposed_at) for command in read_step("10.")))
-    assert "left to replace: none found" in checked
+    checked = host.type_step("10.", *(command.replace("TIME", host.exposed_at) for command in read_step("10.")))
     assert "still exposed, because no command replaces them: 1" in checked
     assert "safe" not in checked
     assert host.read_report().kinds == ["unrotatable-keys"]
