@@ -2,11 +2,12 @@
 
 import re
 import textwrap
+from pathlib import Path
 
 from tests.acceptance.service import REPOSITORY
 
-KUBERNETES = "kubernetes*.md"
-"""All guides for Kubernetes, which share no heading and can be read as one page."""
+KUBERNETES = "kubernetes*.md disaster-recovery.md"
+"""All guides with steps for Kubernetes, which share no heading and can be read as one page."""
 OLDER_VERSIONS = "docs/reference/breaking-changes.md"
 _HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 _FENCED_BLOCK = re.compile(r"^```(\w*)\n(.*?)^```\n", re.MULTILINE | re.DOTALL)
@@ -14,10 +15,16 @@ _INDENTED_BLOCK = re.compile(r"(?<=\n\n)(?: {4,}\S.*\n)+")
 _LINE_CONTINUATION = re.compile(r" *\\\n *")
 
 
+def list_files(page: str) -> list[Path]:
+    """Return the files of a page. Without a directory, it is one or more patterns for how-to guides."""
+    if "/" in page:
+        return [REPOSITORY / page]
+    return [path for pattern in page.split() for path in sorted(REPOSITORY.glob(f"docs/how-to/{pattern}"))]
+
+
 def read_section(page: str, heading: str) -> str:
-    """Return a page's text from a heading to the next one. A page without a directory is a how-to guide."""
-    paths = [REPOSITORY / page] if "/" in page else sorted(REPOSITORY.glob(f"docs/how-to/{page}"))
-    text = "\n".join(path.read_text() for path in paths)
+    """Return a page's text from a heading to the next one."""
+    text = "\n".join(path.read_text() for path in list_files(page))
     _, *parts = _HEADING.split(text)
     return dict(zip(parts[::2], parts[1::2], strict=True))[heading]
 

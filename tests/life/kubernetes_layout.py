@@ -78,7 +78,7 @@ class KubernetesLayout:
         self._cluster.type(f"{NAMESPACED_KUBECTL} delete statefulset keystead-coordinator --cascade=foreground")
         self._cluster.type(f"keystead key create unshipped --profile {PROFILE}")
         self._delete_namespace()
-        self._restore("Restore with a surviving database")
+        self._restore("Restore pods with a surviving database")
         self._cluster.type(f"keystead encrypt password --key unshipped --output sealed --profile {PROFILE}")
 
     def grow(self) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.service import REPOSITORY
+from tests.hosts import pages
 
 FILES = [
     str(path.relative_to(REPOSITORY))
@@ -33,3 +34,10 @@ def test_the_manual_has_what_a_test_takes_from_it(file: str) -> None:
         if is_page_reference(node.value if is_unpacked else node, constants):
             statement = node if is_unpacked else ast.copy_location(ast.Expr(node), node)
             exec(compile(ast.Module([statement], []), file, "exec"), dict(namespace))  # noqa: S102 - our own tests
+
+
+def test_the_guides_for_kubernetes_share_no_heading() -> None:
+    """Tests read them as one page, where a later section would hide an earlier one with the same heading."""
+    text = "\n".join(path.read_text() for path in pages.list_files(pages.KUBERNETES))
+    headings = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
+    assert sorted(headings) == sorted(set(headings))

@@ -25,7 +25,7 @@
 {{- end }}
 {{- with include "keystead.backups.claim" $ }}
 {{- if not (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace .) }}
-{{- fail (printf "the coordinator could not start, because the namespace has no claim %s for backup.target: create it first, or choose another target. See \"Back up without a bucket\" in docs/how-to/kubernetes-restore.md#back-up" .) }}
+{{- fail (printf "the coordinator could not start, because the namespace has no claim %s for backup.target: create it first, or choose another target. See \"Back up without a bucket\" in docs/how-to/kubernetes.md#back-up" .) }}
 {{- end }}
 {{- end }}
 {{- if and $.Values.archiver.enabled (not (or $.Values.archiver.destinations (hasKey . "audit.toml"))) }}

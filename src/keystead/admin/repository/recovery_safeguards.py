@@ -71,7 +71,8 @@ def _suggest_restore(data: Path) -> str:
     if restore is None:
         return "start all hosts and recover on one that has these domain keys, or restore the newest full backup"
     if get_layout().name is LayoutName.KUBERNETES:
-        return "do not accept the loss. Restore a backup from before the rollback (docs/how-to/kubernetes-restore.md)"
+        guide = "docs/how-to/disaster-recovery.md#restore-on-kubernetes"
+        return f"do not accept the loss. Restore a backup from before the rollback ({guide})"
     return (
         "do not accept the loss. Stop Keystead, keep its data, and restore the newest full backup from before the "
         f"rollback {restore}"

@@ -36,7 +36,9 @@ from keystead.host.system import HostClock
 _ROLES_WITH_FIRST_FILES: Final = frozenset({service_names.SECURITY_MODULE, service_names.AUTHENTICATION_SERVICE})
 _REPORT_TIMEOUT_SECONDS: Final = 300.0
 _FIRST_FILES_SELECTOR: Final = "app.kubernetes.io/component=first-files"
-_LOST_NODE_ADVICE: Final = "bring that node back, or follow docs/how-to/kubernetes-restore.md#recover-from-a-lost-node"
+_LOST_NODE_ADVICE: Final = (
+    "bring that node back, or follow docs/how-to/kubernetes-operations.md#recover-from-a-lost-node"
+)
 
 
 class StatusRequest(Message, frozen=True):

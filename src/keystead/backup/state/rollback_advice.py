@@ -38,7 +38,7 @@ def advise_on_forgotten_users(data: Path) -> str:
 
 def _advise_restoring_users(data: Path) -> str:
     if get_layout().name is LayoutName.KUBERNETES:
-        return "restore the state before the rollback (docs/how-to/kubernetes-restore.md)"
+        return "restore the state before the rollback (docs/how-to/disaster-recovery.md#restore-on-kubernetes)"
     try:
         record = read_state_file(data, state_files.NEWER_USERS_TIME_FILE, state_files.NewerUsersTime)
         restore = describe_restore(data, "--until", "TIME" if record is None else _format_time(record.time))

@@ -61,7 +61,7 @@ def fill_state_volume(
         if not has_peer:
             raise NotFoundError(
                 f"the volume of {host} is empty, and no other pod has a copy of its data",
-                "restore the volume, or a backup: see docs/how-to/kubernetes-restore.md",
+                "restore the volume, or a backup: see docs/how-to/disaster-recovery.md#restore-on-kubernetes",
             )
         files = _create_identity_files(volume, service, domain)
         print_message(

@@ -66,7 +66,7 @@ def suggest_proved_backup(data: Path) -> str:
     if _has_current_policy(data):
         return format_command("backup", "now", data=data)
     if get_layout().name is LayoutName.KUBERNETES:
-        return "see 'Back up' in docs/how-to/kubernetes-restore.md#back-up"
+        return "see 'Back up' in docs/how-to/kubernetes.md#back-up"
     return format_setup_command(data)
 
 

@@ -76,7 +76,7 @@ def set_up_backups(cluster: Cluster, options: SetupOptions, dialog: Dialog) -> R
     if options.target or options.s3_settings or options.keep or options.keep_days is not None:
         raise UsageError(
             "on Kubernetes, the target and the retention are values of the chart",
-            "omit --to, --s3-settings, --keep and --keep-days; see docs/how-to/kubernetes-restore.md#back-up",
+            "omit --to, --s3-settings, --keep and --keep-days; see docs/how-to/kubernetes.md#back-up",
         )
     change = KeyChange.for_setup(
         options.recovery_key, is_new_key_wanted=options.is_new_key_wanted, root_secrets=options.root_secrets
@@ -211,7 +211,7 @@ def _read_all_pins(cluster: Cluster) -> dict[str, keys.Pin | None]:
     if absent := [pod.name for pod in holders if pods.BACKUP_SERVICE not in pod.containers]:
         raise UnreachableError(
             f"no backup container runs in {', '.join(absent)}",
-            "set backup.target, and wait until all pods run; see docs/how-to/kubernetes-restore.md#back-up",
+            "set backup.target, and wait until all pods run; see docs/how-to/kubernetes.md#back-up",
         )
     return {pod.name: _exchange_pin(cluster, pod.name) for pod in holders}
 

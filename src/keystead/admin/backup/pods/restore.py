@@ -34,7 +34,7 @@ from keystead.output.result import Dialog, Remark, Result
 from keystead.persistence.engines import copying, engine, sqlite
 from keystead.primitives import presence
 
-_GUIDE: Final = "docs/how-to/kubernetes-restore.md"
+_GUIDE: Final = "docs/how-to/disaster-recovery.md#restore-on-kubernetes"
 _MAX_EARLIER_BACKUPS: Final = 1000
 """As many as safely fit into a Secret. Any others stay in the target."""
 _DATABASE_FIELD_PATTERN: Final = re.compile(r"^(repository|register) *=.*\n?", re.MULTILINE)

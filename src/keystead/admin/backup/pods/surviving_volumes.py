@@ -9,7 +9,7 @@ from keystead.persistence.engines.engine import open_database_context
 from keystead.persistence.history.journal import SqlJournal
 from keystead.persistence.history.journal_pending import has_journal
 
-DATABASE_GUIDE: Final = "docs/how-to/kubernetes-restore.md#restore-only-the-database"
+DATABASE_GUIDE: Final = "docs/how-to/disaster-recovery.md#restore-only-the-database"
 _MODULE_CLAIMS: Final = ("state-keystead-module-1", "state-keystead-module-2")
 _CLAIMS: Final = (
     *_MODULE_CLAIMS,

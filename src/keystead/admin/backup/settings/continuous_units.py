@@ -88,7 +88,7 @@ def check_whether_systemd_runs_services(data: Path) -> bool:
     if data.resolve() != production.STATE_DIRECTORY or not systemd_units.are_units_installed():
         raise ForbiddenError(
             "automatic backups require 'keystead up', a running systemd host, or the Compose file of this version",
-            "run the command there; see docs/how-to/containers.md or docs/how-to/kubernetes-restore.md#back-up",
+            "run the command there; see docs/how-to/containers.md or docs/how-to/kubernetes.md#back-up",
         )
     return True
 

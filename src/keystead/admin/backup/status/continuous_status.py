@@ -103,7 +103,7 @@ def find_continuous_backup_problems(
 
 def _suggest_step_for_copy(data: Path) -> str:
     if get_layout().name is LayoutName.KUBERNETES:
-        return "restore a backup instead of copying volumes (docs/how-to/kubernetes-restore.md)"
+        return "restore a backup instead of copying volumes (docs/how-to/disaster-recovery.md#restore-on-kubernetes)"
     return (
         f"in a test copy: {format_command('backup', 'continuous', '--off', data=data)}; "
         f"after a move: {format_setup_command(data)}; "

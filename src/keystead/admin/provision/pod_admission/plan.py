@@ -104,7 +104,7 @@ def _name_joining_modules(state: DomainState, keys: PodKeys, remaining: list[Mem
 
 
 def _require_survivors(state: DomainState, keys: PodKeys) -> None:
-    advice = "restore one of their volumes, or a backup: see docs/how-to/kubernetes-restore.md"
+    advice = "restore one of their volumes, or a backup: see docs/how-to/disaster-recovery.md#restore-on-kubernetes"
     if state.active_member_ids.isdisjoint(member.id for member in keys.modules.values()):
         raise ForbiddenError("no module's pod has the domain keys any more", advice)
     listed = state.get_operators_with_permission(Permission.VOUCH)
