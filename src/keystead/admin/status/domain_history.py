@@ -38,9 +38,9 @@ def find_risks(state: DomainState, size: HistorySize, data: Path) -> Iterator[Fi
         what = f"{usage}, and grows until the old domain keys are dropped{pause}"
         yield Finding("history-not-pruned", Severity.WARNING, what, drop)
     elif size.needs_pruning:
-        yield Finding("history-too-large", Severity.WARNING, f"{usage}, and is not bounded{pause}", switch)
+        yield Finding("history-too-large", Severity.WARNING, f"{usage}, and keeps all old versions{pause}", switch)
     elif not is_bounded:
-        what = "the domain's history is not bounded, so each rotation enlarges it permanently"
+        what = "the domain's history keeps all old versions, so each rotation enlarges it permanently"
         yield Finding("history-not-bounded", Severity.WARNING, what, switch)
     elif len(state.retired_key_ids) >= MANY_RETIRED_KEYS:
         what = f"{len(state.retired_key_ids)} retired domain keys have not been dropped"

@@ -56,7 +56,7 @@ from keystead.persistence.spilling_map import spill_into
 from keystead.primitives import presence
 
 _PLAINTEXT_ROOT_SLOTS_WARNING = (
-    "the backup contains unencrypted root slots and credentials: anyone who has it can decrypt every key"
+    "the backup contains unencrypted root secrets and credentials: anyone who has it can decrypt every key"
 )
 
 
@@ -310,7 +310,7 @@ def _describe_restore(summary: BackupSummary, data: Path) -> Result:
         steps = []
         if has_way(summary.ways_back, WayKind.ROOT_SECRET_FILES):
             steps.append(
-                "the backup has no root slots: before you start, copy each module's root-slot files next to its "
+                "the backup has no root secrets: before you start, copy each module's root-slot files next to its "
                 "module.sealed, or if they are lost, use a recovery member: "
                 f"{format_command('recovery', 'begin', data=data)}"
             )

@@ -71,7 +71,7 @@ def describe_renewed_modules(copy: Path, summary: BackupSummary, current: Collec
     """
     followers = {member.name for member in summary.state.members if member.id in current}
     return [
-        f"{name} replaced its sealing key after the full backup, and cannot follow the domain without it. "
+        f"{name} was renewed after the full backup, which lacks the new key that it needs to follow the domain. "
         "Use a newer full backup, or give a time before the request renew-holder with --until"
         for name in list_renewed_modules(copy, summary.state, summary.manifest.version)
         if name not in followers

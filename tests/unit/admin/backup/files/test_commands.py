@@ -63,7 +63,7 @@ def test_a_module_that_was_renewed_after_the_file_is_a_gap(site, host, root_slot
     backup_host.change_domain(host, RenewSealingKey(host.domain.collect_offers()[0]))
     host.ship()
     site.run_command("restore", "old.backup", "--changes-from", site.target, "--data", "new", status=ExitStatus.REFUSED)
-    assert "replaced its sealing key after the full backup" in site.messages
+    assert "was renewed after the full backup" in site.messages
 
 
 def test_a_key_that_does_not_open_is_a_gap(site, host):

@@ -56,7 +56,7 @@ def test_a_replaced_sealing_key_needs_a_full_backup(site, host):
     host.idle()
     assert not is_restorable_after(host, RenewSealingKey(host.domain.collect_offers()[0]))
     (gap,) = site.drill(status=1)["gaps"]
-    assert "replaced its sealing key after the full backup" in gap
+    assert "was renewed after the full backup" in gap
     assert site.restore("--until", before)["gaps"] == []
 
 
