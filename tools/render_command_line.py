@@ -35,7 +35,7 @@ interrupted. The JSON of every change has the member `changed`. An unknown name 
 passes for an erasure or a revocation. These commands act again each time: {acting_again}.
 
 A command asks before a step at which something is at stake. The question appears on the terminal even if the output is
-redirected. If standard input is no terminal, the answer is no, and the exit status says so.
+redirected. If standard input is not a terminal, the answer is no, and the exit status says so.
 A script answers with `--yes`, or with `--fingerprint` if the question is about one.
 
 Output can contain names, errors and other text from untrusted sources. Characters that are invisible or could control

@@ -147,7 +147,7 @@ def list_remarks(parameter: Parameter) -> Iterator[str]:
 
 
 def format_default(parameter: Parameter) -> str:
-    """Return what applies without a parameter; empty if that needs no words."""
+    """Return the text for a parameter's default; empty if the help shows none."""
     default = parameter.default
     if isinstance(parameter.show_default, str):
         return parameter.show_default

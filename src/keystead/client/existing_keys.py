@@ -26,7 +26,7 @@ def accept_existing_key(
     """Return the result for a key that needs no change; raises ForbiddenError if it is not the wanted one."""
     key = fetch_labeled_key(client, metadata["Arn"])
     difference = find_other_kind(metadata, wanted, is_imported=has_same_material)
-    # Whoever has the material needs no policy to know that the key is theirs.
+    # A caller who has the key's material knows that the key is theirs, without comparing its policy.
     if not difference and (wanted.policy or not has_same_material):
         caller = client.get_caller_identity()
         policy = wanted.policy or build_default_policy(AccountId(caller.account))

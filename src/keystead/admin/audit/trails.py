@@ -432,7 +432,7 @@ class AuditSearch:
             yield entry
 
     def conclude(self, data: Path | None, archive: str, known: Sequence[Unread] = ()) -> Result:
-        """Return what the search has not covered. It has failed if a trail is broken.
+        """Return a result that names the records that the search has not covered, and fails if a trail is broken.
 
         ``data`` is None if copies were searched instead of a host's trails. ``known`` is what else is missing.
         """

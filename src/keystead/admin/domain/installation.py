@@ -91,7 +91,7 @@ def _is_done_to_keys(change: change_request.DomainChange, data: Path) -> bool:
     with suppress(OperatorError, PeerUnavailable, Refusal):  # the installation reports these
         if isinstance(change, change_request.UndeleteKeys):
             records = (client.read_key_record(deleted.key, "")[1] for deleted in change.keys)
-            return not any(client.call_any_module(InspectDeletion(one), DeletionResponse).date for one in records)
+            return not any(client.call_any_module(InspectDeletion(record), DeletionResponse).date for record in records)
         if isinstance(change, change_request.DiscardDamagedKeys):
             return not any(_is_damaged(client, damaged.key) for damaged in change.keys)
     return False

@@ -111,7 +111,7 @@ def _summarize_retained_backups(backups: Sequence[RetainedBackup]) -> str:
 
 
 def describe_replaced_secrets(state: DomainState, data: Path) -> list[Remark]:
-    """Return what the operators must renew after a drop, if anything."""
+    """Return a remark for each copy of a secret that the operators must renew after a drop."""
     catalog = continuous_files.read_catalog(data) if continuous_files.read_policy(data) else None
     has_backed_up_secrets = catalog and catalog.entries and catalog.entries[-1].proof is Proof.PROVED
     steps = [

@@ -68,7 +68,7 @@ class PlannedDrop(msgspec.Struct, frozen=True):
 
 
 class Scope(msgspec.Struct, frozen=True):
-    """What a series of drops destroys."""
+    """The domain keys that a series of drops destroys, and the erasures that it makes final."""
 
     domain_keys: frozenset[DomainKeyId] = frozenset()
     erasures: frozenset[KeyId] = frozenset()
@@ -103,7 +103,7 @@ class Run(msgspec.Struct, frozen=True):
     key_error: errors.OperatorError | None = None
     """Why the operator's key cannot sign a drop. A run that needs no drop still succeeds."""
     agreed: Scope = Scope()
-    """What the operator has confirmed before the first step."""
+    """The drops and erasures that the operator has confirmed before the first step."""
     outcome: Outcome = msgspec.field(default_factory=Outcome)
     backup_warnings: list[Remark] = []
     """Those that the operator has seen, and that the next backup would repeat."""

@@ -160,7 +160,7 @@ def _describe_restore(
 
 
 def _is_shared(url: str, sealed: bytes | None) -> bool:
-    """Return whether the database, if hosts share one, has this very version of the identity store."""
+    """Return whether the database, if hosts share one, has exactly this version of the identity store."""
 
     async def fetch() -> bytes | None:
         async with open_database_context(url) as database:

@@ -59,7 +59,7 @@ class StoredSettings(NamedTuple):
 
 
 def read_stored_settings(data: Path) -> StoredSettings:
-    """Return what the next start can use."""
+    """Return the last applied settings, and either the settings for the next start or the error in their file."""
     last = None
     with suppress(OperatorError):  # the start replaces a damaged record
         last = applied.read_record(data / RUN_DIRECTORY, HostSettings)

@@ -75,7 +75,8 @@ def _check_settings(directory: DataDirectory, chosen: HostSettings, last: HostSe
     identity = IdentityEndpoint(chosen.identity_port, -1) if chosen.identity else None
     plan: StartupPlan = up.build_plan(directory, options, -1, chosen.port, identity=identity)
     processes = supervised.configure_all(plan, up.describe_regions(plan))
-    overrides.require_known_processes(chosen, last, [f"{one.location.region}/{one.name}" for one in processes])
+    process_names = [f"{process.location.region}/{process.name}" for process in processes]
+    overrides.require_known_processes(chosen, last, process_names)
 
 
 def _save_edits_aside(data: Path, *, dry_run: bool) -> list[Remark]:

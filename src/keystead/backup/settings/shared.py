@@ -36,7 +36,7 @@ class Selection(NamedTuple):
 
 
 def list_choices(settings: HostSettings) -> dict[SettingPath, Any]:
-    """Return the values that differ from the defaults, and that are not about this very host."""
+    """Return the values that differ from the defaults, except for those that apply only to this host."""
     changes = list_changes(HostSettings(), settings)
     return {change.path: change.new for change in changes if change.path[0] not in _OF_ONE_HOST}
 

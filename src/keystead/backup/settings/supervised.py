@@ -39,7 +39,7 @@ class SupervisedSettings(msgspec.Struct, frozen=True):
 
 
 def collect_settings(applied: HostSettings) -> SupervisedSettings:
-    """Return what a backup has of the applied settings."""
+    """Return the part of the applied settings that goes into a backup."""
     choices = shared.list_choices(applied)
     # A rehearsal must alarm nobody.
     values = shared.drop_webhooks(shared.select_shared(choices).shared)

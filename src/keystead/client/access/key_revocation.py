@@ -1,4 +1,4 @@
-"""``keystead access revoke ID``: deletes access keys, whoever has them."""
+"""``keystead access revoke ID``: deletes access keys by their IDs, without the names of their users."""
 
 import re
 from collections.abc import Sequence

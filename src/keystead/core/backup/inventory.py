@@ -39,7 +39,7 @@ class Token(NamedTuple):
 
 
 class Inventory(msgspec.Struct, frozen=True, kw_only=True):
-    """What one database or one run of consecutive journal entries says about keys. ``list_parts`` yields all of it."""
+    """The keys that one database or one run of consecutive journal entries lists. ``list_parts`` yields all parts."""
 
     checkpoint: Checkpoint
     time: int
@@ -238,12 +238,12 @@ def _get_position(inventory: Inventory) -> int:
 
 
 class _Trace(NamedTuple):
-    """What the known entries that led to another database have to do with the result's journal."""
+    """How the known journal entries that led to another database relate to the journal of the restored one."""
 
     branches_off: bool
-    """Whether one of them directly follows a point of it."""
+    """Whether one of those entries directly follows a point of the restored journal."""
     is_connected: bool
-    """Whether that is so, or the result has passed one of them."""
+    """Whether they branch off, or the restored journal has passed one of them."""
 
 
 class RestoredKeys:

@@ -17,7 +17,7 @@ _USE_KEPT_KEY: Final = (
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
-    """What an operator asks for."""
+    """The change of the recovery keys that an operator asks for."""
 
     given: str = ""
     """The recovery key that the operator holds, if any."""
@@ -34,7 +34,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Trial(msgspec.Struct, frozen=True):
-    """What the given key does with the backups in a target."""
+    """The result of trying the given key on the backups in a target."""
 
     target: str
     opens_any: bool = False
@@ -44,7 +44,10 @@ class Trial(msgspec.Struct, frozen=True):
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
-    """What the database, the coordinator and the target say. Any of them may lie, so none of it adds a recipient."""
+    """Facts about recovery keys from the database, the coordinator and the target.
+
+    Any of these sources may lie, so evidence never adds a recipient.
+    """
 
     has_key: bool = False
     """Whether the domain has had a recovery key."""

@@ -153,7 +153,7 @@ def _write_files(generated: Path, configurations: Mapping[str, msgspec.Struct | 
 
 
 def build_files(generated: Path, settings: production.ProductionSettings) -> dict[str, msgspec.Struct | None]:
-    """Return what ``write_generated_files`` needs to leave a production host with the files of these settings only."""
+    """Return a production host's files for ``write_generated_files``, with None for each that is no longer needed."""
     former = dict.fromkeys(copy.stem for copy in presence.glob(generated / APPLIED_DIRECTORY, "*.toml"))
     return former | production.build_configurations(settings)
 
@@ -246,7 +246,7 @@ class Edit(NamedTuple):
 
     file: Path
     lines: list[str]
-    """What ``keystead.toml`` needs for the same effect; empty if the file is missing, or no longer TOML."""
+    """The lines that have the same effect in ``keystead.toml``; empty if the file is missing, or no longer TOML."""
 
     @property
     def is_saved(self) -> bool:

@@ -70,7 +70,8 @@ class GroupAttributes(NamedTuple):
 
     def format_terms(self) -> str:
         """Return the text that is indexed for the group."""
-        terms = {*map(_format_event_term, self.event_ids), *[_format_term(self.account, one) for one in self.others]}
+        other_terms = [_format_term(self.account, attribute) for attribute in self.others]
+        terms = {*map(_format_event_term, self.event_ids), *other_terms}
         return " ".join(terms)
 
     def list_rows(self) -> list[tuple[int, int, int]]:

@@ -45,7 +45,7 @@ class TrailFollower:
         self._read_lock = asyncio.Lock()
         self._position = _INITIAL_POSITION
         self._saved_position = _INITIAL_POSITION
-        """What the index has, unless it has lost changes."""
+        """The position that is stored in the index, unless the index has lost changes."""
         self._has_caught_up = False
         self._incomplete_block = b""
         """The bytes after the position that do not form a complete block yet."""
@@ -58,7 +58,7 @@ class TrailFollower:
         self.complete_until_ms = 0
         """The Unix time at which the index last had everything that the module had written."""
         self.format_level = 0
-        """What the module has reported. Not every host has the file with the level."""
+        """The level that the module has reported, because not every host has the file with the level."""
 
     def is_index_complete(self) -> bool:
         """Return whether the index has all events up to ``complete_until_ms``; raises sqlite3.Error."""

@@ -158,7 +158,8 @@ def send_expectation(pipe: Pipe, data: Path, command_data: Path, request: DrillR
     for index, inventory in enumerate(knowledge.inventories):
         for part in inventory.further_parts:
             pipe.send(_Part(index, part))
-    knowledge = replace(knowledge, inventories=[replace(one, further_parts=()) for one in knowledge.inventories])
+    first_parts = [replace(inventory, further_parts=()) for inventory in knowledge.inventories]
+    knowledge = replace(knowledge, inventories=first_parts)
     drill.request_upload(data)
     drill.wait_for_upload(command_data, time.monotonic())
     pipe.send(_Expectation(domain, knowledge, own.target, own.s3, read_bucket_certificates(own.s3)))

@@ -262,7 +262,11 @@ class RegionRestore:
         unread = histories.describe_unread_settings(own, host.settings, "the installation")
         missing = []
         if host.is_expected and not is_earlier:
-            of_host = [one for one in host.inventories if one.checkpoint.epoch == host.inventories[0].checkpoint.epoch]
+            of_host = [
+                inventory
+                for inventory in host.inventories
+                if inventory.checkpoint.epoch == host.inventories[0].checkpoint.epoch
+            ]
             missing += settings
         everything = keys.find_omissions([*self._known, *host.inventories])
         if not is_earlier and everything.describe():

@@ -55,7 +55,10 @@ def collect_evidence(data: Path, trials: Collection[Trial] = ()) -> Evidence:
 
 
 def try_key(data: Path, identity: age.Identity | None, target: ReplayOptions, dialog: Dialog) -> list[Trial]:
-    """Try a key that is no recipient yet. A host that was restored from an earlier backup lacks the later records."""
+    """Try a recovery key on the stored backups, unless the host already encrypts for it.
+
+    The host's own records are not enough: after a restore from an earlier backup, it lacks the later ones.
+    """
     own = recovery_keys.read_record(data).fingerprints
     if identity is None or recovery_keys.compute_fingerprint(identity.recipient) in own:
         return []

@@ -198,7 +198,7 @@ def _describe_unchanged(directories: Sequence[Path], change: _Change, verdict: s
         return None
     if change.keys.file is not None:
         remember_key_file(directories[0], change.keys.file)
-    further = [replace(one, further_region=path.name) for path, one in zip(directories, reports, strict=True)][1:]
+    further = [replace(stored, further_region=path.name) for path, stored in zip(directories, reports, strict=True)][1:]
     report = msgspec.structs.asdict(reports[0]) | {"further_regions": further}
     return Result(report=report, changed=False, lines=[verdict, *map(describe_stored_backup, reports)])
 

@@ -35,7 +35,7 @@ class RemoteCall(msgspec.Struct):
     confirmed: Sequence[DomainKeyId] = ()
     """The domain keys that the operator has agreed to drop, beginning with that of ``approved``."""
     agreed: drop.Scope | None = None
-    """What the operator has confirmed at the start; None until the host has had the chance to announce it."""
+    """The drops and erasures that the operator has confirmed; None until the host could announce them."""
 
 
 class RemoteResult(msgspec.Struct):
@@ -50,7 +50,7 @@ class RemoteResult(msgspec.Struct):
     newest_token: tuple[bytes, dict[ModuleId, bytes]] | None = None
     """With its promises. Within a series of drops, it saves fetching all documents again."""
     announced: drop.Scope | None = None
-    """What the operator must confirm before the host does anything."""
+    """The drops and erasures that the operator must confirm before the host does anything."""
     has_more: bool = False
     """Whether the host stopped because no more receipts fit."""
 

@@ -95,7 +95,7 @@ def seal_settings(root: Path, request: bytes, fingerprint: str) -> bytes:
 
 
 def identify_answer(sealed: bytes) -> bytes | None:
-    """Return what two files with the same settings for the same request have in common; None for any other file."""
+    """Return an ID that is equal for files with the same settings and request; None if the file is not an answer."""
     with suppress(FormatError):
         stanzas = age.parse_header(sealed[: age.MAX_HEADER_BYTES]).stanzas
         return next((stanza.body for stanza in stanzas if stanza.arguments == _ANSWER_STANZA), None)

@@ -14,7 +14,7 @@ from keystead.output.result import Remark, Result
 
 
 def show_fingerprints(root: Path) -> Result:
-    """Return what ``keystead host add`` asks the operator to compare."""
+    """Return the fingerprints that ``keystead host add`` asks the operator to compare."""
     state = host_keys.read_domain_state(existing_host.find_state_directory(root))
     changes = host_keys.read_host_keys(root).list_missing_changes(state)
     checks = [check for change in changes for check in list_fingerprints_to_compare(change)]

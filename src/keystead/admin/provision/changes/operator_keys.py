@@ -48,7 +48,7 @@ def remove_operator_key(root: Path, path: Path, digest_of_copy: str) -> Result:
     """Delete an operator's key file if a copy has the same SHA-256 digest; raises OperatorError."""
     data = existing_host.find_state_directory(root)
     if not presence.exists(path):
-        if path.absolute() in read_declarations(data).operator_keys:  # so the name is no typo
+        if path.absolute() in read_declarations(data).operator_keys:  # so the path is not mistyped
             report = {"removed": str(path), "operator": None}
             return Result(report=report, changed=False, lines=[f"{path} is already gone"])
         raise NotFoundError(

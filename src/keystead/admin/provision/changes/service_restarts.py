@@ -26,7 +26,7 @@ RESTART_TIMEOUT_SECONDS: Final = 120.0
 _CRASHES_TO_GIVE_UP: Final = 5
 _NOT_RUNNING: Final = HealthReport(live=False, ready=False, problem="")
 _SERVICES_WITH_TARGET: Final = frozenset({"audit", "storage", "fetcher", "keystores"})
-"""They are not ready while something outside the host is unreachable, which is no reason to undo a change."""
+"""These services are not ready while a server outside the host is unreachable. That must not undo a change."""
 _SETTLING_SECONDS: Final = 2.0
 """A restarted module reports ready before it holds the others' root secrets again. They try four times a second."""
 

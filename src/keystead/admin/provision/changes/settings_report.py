@@ -1,4 +1,4 @@
-"""What ``keystead host apply``, ``host show`` and ``status`` say about the settings of a host."""
+"""Describes the settings of a host for ``keystead host apply``, ``host show`` and ``status``."""
 
 from collections.abc import Iterator
 from pathlib import Path

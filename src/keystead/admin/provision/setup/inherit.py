@@ -42,7 +42,7 @@ Values = dict[SettingPath, Any]
 
 
 def _read_values(settings: InstallationSettings, *, is_restored: bool = True) -> shared.Selection:
-    """Return what a host may take of the settings in any format, without the services that they no longer list."""
+    """Return the values that a host may inherit from settings of any format, except for services that are off."""
     given = (
         old_formats.convert_services(settings) if settings.chosen is None else shared.flatten_values(settings.chosen)
     )
@@ -87,7 +87,7 @@ def _name_kmip_certificate(certificates: Certificates) -> Values:
 def _merge(
     current: HostSettings, values: Mapping[SettingPath, Any], dropped: Collection[SettingPath] = ()
 ) -> dict[str, Any]:
-    """Return those fields of the settings that differ once they have these values, and lack the ``dropped`` ones."""
+    """Return the fields of the settings that change when ``values`` are set and the ``dropped`` paths are removed."""
     kept = {path: value for path, value in flatten_settings(current).items() if path not in dropped}
     merged = convert_settings(shared.nest_values(kept | dict(values))).to_settings_dict()
     return {name: value for name, value in merged.items() if value != getattr(current, name)}

@@ -50,7 +50,7 @@ class CheckForecast(Protocol):
     """The rules of ``status --check``, which are in a higher layer."""
 
     def __call__(self, data: Path, *, can_roll: bool) -> Iterable[UpgradeFinding]:
-        """Return what will fail the check."""
+        """Return the findings that will fail ``status --check`` after the upgrade."""
 
 
 def show_upgrade(data: Path, forecast_check: CheckForecast) -> Result:
