@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.acceptance.guides.transcripts import read_transcript_steps, run_transcript
-from tests.acceptance.service import change_settings, running_keystead
+from tests.acceptance.probes import wait_until
+from tests.acceptance.service import change_settings, run_keystead_command, running_keystead
 from tests.hosts import pages
 from tests.programs import require_program
 
@@ -63,4 +64,7 @@ def test_the_routine_prints_what_it_shows(tmp_path: Path, other_disk: Path, tmp_
     preparation = [(command.format(target=other_disk, safe=safe), []) for command in PREPARATION]
     steps = [(adapt_to_trial(command, safe), shown) for command, shown in read_transcript_steps(PAGE)]
     with running_keystead(data):
-        run_transcript([*preparation, *steps], tmp_path)
+        run_transcript(preparation, tmp_path)
+        # A new installation has no period that all trails have signed, until its modules first sign.
+        wait_until(lambda: "verdict: intact" in run_keystead_command("audit", "verify", "--data", str(data)).stdout)
+        run_transcript(steps, tmp_path)

@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 import termios
+from collections import deque
 from pathlib import Path
 
 import pytest
@@ -85,6 +86,8 @@ def test_a_question_and_what_it_refers_to_reach_the_terminal_although_the_output
     screen, device = os.openpty()
     with os.fdopen(screen, "r+b", buffering=0) as keyboard, os.fdopen(device) as standard_input:
         monkeypatch.setattr("sys.stdin", standard_input)
+        # The messages of earlier tests would fill the terminal, which nobody reads yet.
+        monkeypatch.setattr(terminal, "_messages_since_question", deque())
         keyboard.write(b"yes\n")
         terminal.print_message("orders was used today")
         assert terminal.confirm("Delete it?")
