@@ -17,7 +17,8 @@ _POLL_INTERVAL_SECONDS: Final = 1.0
 _STARTUP_POLL_INTERVAL_SECONDS: Final = 0.1
 _MIN_REFRESH_INTERVAL_SECONDS: Final = 0.02
 """Every new connection causes a refresh, so this bounds the load that strangers put on the authentication service."""
-_MAX_REFRESH_WAIT_SECONDS: Final = 1.0
+_MAX_REFRESH_WAIT_SECONDS: Final = 5.0
+"""Half the time of a handshake. On a busy host, a shorter wait would refuse a client that has just been registered."""
 _IGNORE_CERTIFICATE_DATES_FLAG: Final = ssl.VerifyFlags(0x200000)
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python does not name.
 
