@@ -71,6 +71,7 @@ def host(tmp_path_factory):
 
 
 def test_a_request_is_written_signed_and_installed_once(host):
+    earlier_requests = set(host.folder.glob("*.request"))
     run_twice(host.run, "operator keygen", "ada")
     host.type("operator keygen ada --comment another", ExitStatus.REFUSED)
     first, second = run_twice(host.run, "domain request add-operator", "ada", "ada.pub", "--permission", "govern")
@@ -105,7 +106,7 @@ def test_a_request_is_written_signed_and_installed_once(host):
     host.type("domain request remove-operator eva", ExitStatus.NOT_FOUND)
     for retirement in ("1h", "0s"):
         run_twice(host.sign, "domain request change-parameters", "--retirement", retirement)
-    assert [file.name for file in host.folder.glob("*.request")] == [request]
+    assert set(host.folder.glob("*.request")) - earlier_requests == {host.folder / request}
 
 
 def test_modules_are_added_and_removed(host):
@@ -155,7 +156,9 @@ def test_an_erasure_asks_first_and_again_only_for_more(host, monkeypatch):
 
     monkeypatch.setattr(terminal, "confirm", Mock(side_effect=[True]))
     run_twice(host.run, "shred finish")
-    run_twice(host.run, "shred receipt", first)
+    run_twice(host.run, "shred receipt", first, "--output", "first.receipt")
+    for number in (2, 3):
+        run_twice(host.run, "shred verify", "first.receipt", "--statement", f"{number}.txt", "--format", number)
 
     later = []
     host.shred("second")

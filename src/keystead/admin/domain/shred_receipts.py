@@ -184,8 +184,13 @@ def verify_receipt(
     if statement is not None:
         data = verified.source.data if source.directory is None else None
         claims = find_claims(receipt, data, verified.body, verified.domain)
-        files.write_new_file(statement, build_statement(verified.encoded, verified.domain, notes, claims))
-        return Result(report=report, headlines=list(_explain_statement(statement, report)), status=status)
+        content = build_statement(verified.encoded, verified.domain, notes, claims)
+        is_written = presence.is_file(statement) and statement.read_bytes() == content
+        if not is_written:
+            files.write_new_file(statement, content)
+        outcome = f"{statement} already has this statement" if is_written else f"wrote {statement}"
+        headlines = list(_explain_statement(outcome, report))
+        return Result(report=report, changed=not is_written, headlines=headlines, status=status)
     return Result(report=report, lines=[*_summarize_receipt(report), "", *_list_details(report)], status=status)
 
 
@@ -283,14 +288,14 @@ def build_statement(receipt: bytes, domain: DomainDirectory, notes: Sequence[str
         ) from None
 
 
-def _explain_statement(path: Path, report: ReceiptReport) -> Iterator[Remark]:
+def _explain_statement(outcome: str, report: ReceiptReport) -> Iterator[Remark]:
     verdict = "NOT complete" if report.outstanding else "complete"
     disclosure = (
         "it discloses your operators, hosts, modules and quorum rules, and the encrypted domain keys, which a module's "
         "or recovery member's secrets open"
     )
     yield Remark(
-        f"wrote {path}: the erasure of {report.key} is {verdict}; the file cannot show a restore or a change of "
+        f"{outcome}: the erasure of {report.key} is {verdict}; the file cannot show a restore or a change of "
         f"modules after domain version {report.newest_version}",
         [disclosure, f"send it as an attachment, and the domain ID another way: {report.domain}"],
     )

@@ -73,4 +73,5 @@ def write_short_statement(
             + short.statement_fingerprint
         ],
     )
-    return Result(report=report, remarks=[remark], status=ExitStatus.DONE if is_complete else ExitStatus.WAITING)
+    status = ExitStatus.DONE if is_complete else ExitStatus.WAITING
+    return Result(report=report, changed=not is_written, headlines=[remark], status=status)

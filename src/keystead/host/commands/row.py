@@ -37,6 +37,8 @@ class Effect(Enum):
     READS = auto()
     WRITES_FILES = auto()
     """It writes its output files, and leaves the installation as it is."""
+    CHANGES_ON_REQUEST = auto()
+    """As ``READS``, but an option such as ``--acknowledge`` brings about a state, as with ``CHANGES``."""
     CHANGES = auto()
     """It brings about a state. If that holds already, it changes nothing and succeeds."""
     ACTS_AGAIN = auto()
@@ -107,7 +109,7 @@ class Command(NamedTuple):
     @property
     def changes_installation(self) -> bool:
         """Whether it matters that the command could reach the wrong installation."""
-        return self.effect not in {Effect.READS, Effect.WRITES_FILES}
+        return self.effect not in {Effect.READS, Effect.WRITES_FILES, Effect.CHANGES_ON_REQUEST}
 
     @property
     def is_for_production(self) -> bool:

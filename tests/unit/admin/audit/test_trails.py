@@ -43,6 +43,7 @@ from tests.simulators.audit_trails import (
     write_audit_file,
 )
 from tests.simulators.parties import FIXED_NOW_MS, Parties, make_module_identity, make_person, make_quorum_rule
+from tests.twice import run_twice
 from tests.unit.host.ownership import run_with_closed_directory
 
 ADA = make_person("ada")
@@ -669,8 +670,10 @@ def test_an_emptied_directory_in_an_archive_fails_verification(shell, archive):
 def test_a_misplaced_file_is_named_and_its_records_are_not_shown(shell, data, source, reason):
     (data / "module-1/audit/2.log").write_bytes((data / source / "audit/1.log").read_bytes())
     assert reason in shell("verify", ending=ExitStatus.FAILED)
-    reports = [shell.verify_trails("--acknowledge")[0] for _ in range(2)]
-    assert [(report["breaks"], report["changed"]) for report in reports] == [([[2, 2]], True), ([[2, 2]], False)]
+    reports = run_twice(
+        lambda _group, *words: subprocess.CompletedProcess(words, 0, shell(*words)), "audit verify", "--acknowledge"
+    )
+    assert [trails[0]["breaks"] for trails in reports] == [[[2, 2]]] * 2
     assert shell.list_shown_requests(ending=ExitStatus.WAITING) == [1, 2, 3, 4]
 
 
