@@ -17,26 +17,53 @@ Client: TypeAlias = Any
 _MODELS: Final = str(Path(__file__).with_name("models"))
 _SERVICE_NAME: Final = "keystead-client"
 """Not ``keystead``, so that it never meets a model that ``keystead client-model`` has installed."""
-_AWS_DOMAINS: Final = (".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu", ".api.aws")
+_AWS_DOMAINS: Final = (".amazonaws.com", ".amazonaws.com.cn", ".amazonaws.eu", ".api.aws", ".amazonwebservices.com.cn")
+_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 _SETUP_ADVICE: Final = "set AWS_PROFILE to the profile that keystead access grant wrote"
 
 
 def create_clients(session: boto3.Session) -> tuple[Client, Client]:
-    """Return both clients for the session's KMS endpoint; raises ValueError if that is unset or belongs to AWS."""
+    """Return both clients for the session's KMS endpoint; raises ValueError if plaintexts could go astray."""
     try:
         kms = session.client("kms")
     except NoRegionError:
         raise ValueError(f"no region is set for Keystead: {_SETUP_ADVICE}, or set AWS_DEFAULT_REGION") from None
     endpoint = kms.meta.endpoint_url
-    if (urlsplit(endpoint).hostname or "").endswith(_AWS_DOMAINS):
+    _require_safe_endpoint(endpoint)
+    _require_credentials_of_profile(session)
+    proxies: dict[str, str] | None = None
+    if urlsplit(endpoint).scheme != "https":
+        proxies = {}  # boto3 would hand even a request for this computer to HTTP_PROXY, unencrypted
+        kms = session.client("kms", config=Config(proxies=proxies))
+    # The service validates every request. botocore would miss the items that ``speed_up_batches`` sets aside.
+    config = Config(signature_version=kms.meta.config.signature_version, parameter_validation=False, proxies=proxies)
+    with _add_own_model(session):
+        return kms, session.client(_SERVICE_NAME, endpoint_url=endpoint, config=config)
+
+
+def _require_safe_endpoint(endpoint: str) -> None:
+    """The service cannot refuse in time: the first request already has a plaintext."""
+    url = urlsplit(endpoint)
+    if (url.hostname or "").endswith(_AWS_DOMAINS):
         raise ValueError(
             f"no endpoint is set for Keystead, so plaintexts would go to {endpoint}: "
             f"{_SETUP_ADVICE}, or set AWS_ENDPOINT_URL_KMS"
         )
-    # The service validates every request. botocore would miss the items that ``speed_up_batches`` sets aside.
-    config = Config(signature_version=kms.meta.config.signature_version, parameter_validation=False)
-    with _add_own_model(session):
-        return kms, session.client(_SERVICE_NAME, endpoint_url=endpoint, config=config)
+    if url.scheme != "https" and url.hostname not in _LOOPBACK_HOSTS:
+        raise ValueError(f"plaintexts would reach {endpoint} unencrypted: use an endpoint that begins with https://")
+
+
+def _require_credentials_of_profile(session: boto3.Session) -> None:
+    """boto3 prefers the variables of ``keystead env`` to AWS_PROFILE, which would put real tenants into a trial."""
+    credentials = session.get_credentials()
+    if session.profile_name == "default" or credentials is None or credentials.method != "env":
+        return
+    settings = session._session.get_scoped_config()  # noqa: SLF001 - boto3 has no public way to a profile
+    if settings.get("aws_access_key_id") not in {None, credentials.access_key}:
+        raise ValueError(
+            f"AWS_ACCESS_KEY_ID and the profile {session.profile_name} have different credentials: "
+            "use a shell without the variables of keystead env, or unset AWS_PROFILE"
+        )
 
 
 @contextmanager

@@ -21,6 +21,7 @@ from botocore.exceptions import ClientError, EndpointConnectionError
 import keystead
 import keystead_client
 from keystead_client import BatchError, DecryptionError, NoKeyError, Tenants
+from keystead_client._clients import create_clients
 from keystead_client._messages import _TenantKey
 from tests.acceptance.probes import wait_until
 from tests.acceptance.service import REPOSITORY, run_keystead_command
@@ -299,6 +300,51 @@ def test_a_session_without_an_endpoint_is_refused():
         Tenants(PREFIX, session=boto3.Session("id", "secret", region_name="us-east-1"))
     with pytest.raises(ValueError, match="set AWS_PROFILE"):
         Tenants(PREFIX, session=boto3.Session("id", "secret"))
+
+
+@pytest.mark.parametrize(
+    ("variables", "reason"),
+    [
+        ({"AWS_ENDPOINT_URL_KMS": "http://keys.example:7600"}, "unencrypted"),
+        ({"AWS_USE_DUALSTACK_ENDPOINT": "true"}, "no endpoint is set"),
+    ],
+)
+def test_an_endpoint_that_would_disclose_plaintexts_is_refused(variables, reason, monkeypatch):
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    with pytest.raises(ValueError, match=reason):
+        Tenants(PREFIX, session=boto3.Session("id", "secret", region_name="cn-north-1"))
+
+
+@pytest.mark.parametrize(("endpoint", "uses_proxy"), [("http://127.0.0.1:7600", False), ("https://keys.example", True)])
+def test_only_encrypted_requests_take_a_proxy(endpoint, uses_proxy, monkeypatch):
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    for name in ("http_proxy", "https_proxy"):
+        monkeypatch.setenv(name, "http://proxy.example:3128")
+    monkeypatch.setenv("AWS_ENDPOINT_URL_KMS", endpoint)
+    for client in create_clients(boto3.Session("id", "secret", region_name="us-east-1")):
+        proxy = client._endpoint.http_session._proxy_config.proxy_url_for(endpoint)  # noqa: SLF001 - no public way
+        assert (proxy is not None) == uses_proxy
+
+
+def test_the_variables_of_a_trial_do_not_replace_the_chosen_profile(tmp_path, monkeypatch):
+    config = tmp_path / "config"
+    config.write_text("[profile shop]\naws_access_key_id = SHOP\naws_secret_access_key = secret\n[profile keyless]\n")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(config))
+    monkeypatch.setenv("AWS_ENDPOINT_URL_KMS", "http://127.0.0.1:7600")
+    monkeypatch.setenv("AWS_DEFAULT_REGION", "us-east-1")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+
+    def connect(profile, access_key):
+        monkeypatch.setenv("AWS_PROFILE", profile)
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", access_key)
+        return Tenants(PREFIX)
+
+    connect("shop", "SHOP")
+    connect("keyless", "ROOT")
+    with pytest.raises(ValueError, match="different credentials"):
+        connect("shop", "ROOT")
 
 
 def test_the_wheel_works_without_the_server_and_turns_on_no_plugin(tmp_path, profiles):
