@@ -1,5 +1,6 @@
 """Messages about data that the backups do not cover, and about recovery keys on the host."""
 
+import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -93,5 +94,6 @@ def find_recovery_key_warnings(data: Path, *, is_production: bool) -> Iterator[F
     """Yield a finding for each recovery key on this host. Call this in the operator's working directory."""
     for file in find_keys_on_host(data):
         what = f"the recovery key {file} is still on this host, where it can be stolen or lost with the host"
-        step = "keep two copies elsewhere, test one in a drill, and delete this file"
+        # A deleted file stays in the free blocks, and the system disk is usually not encrypted.
+        step = f"keep two copies elsewhere, test one in a drill, and run: shred --remove {shlex.quote(str(file))}"
         yield Finding("recovery-key-on-host", Severity.WARNING if is_production else Severity.NOTE, what, step)

@@ -52,6 +52,7 @@ def test_a_recovery_key_that_a_drill_has_left_on_a_production_host_fails_the_che
     site.run_command("backup", "drill", "--recovery-key", "from-the-safe", "--data", host.data)
     (finding,) = coverage.find_recovery_key_warnings(host.data, is_production=True)
     assert ("from-the-safe" in finding.what, finding.severity) == (True, "warning")
+    assert finding.next_step.endswith(f"run: shred --remove {(site.folder / 'from-the-safe').resolve()}")
     (site.folder / "from-the-safe").unlink()
     assert not list(coverage.find_recovery_key_warnings(host.data, is_production=True))
 
