@@ -17,6 +17,7 @@ BENCHMARK_NAMES: Final = (
     "batches",
     "library",
     "features",
+    "operator_commands",
     "operations",
     "cores",
     "stages",

@@ -3,7 +3,7 @@
 import json
 import os
 import resource
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -23,7 +23,9 @@ _CALLS: Final = 30
 _PLAINTEXT: Final = bytes(64)
 
 
-class _Cost(NamedTuple):
+class Cost(NamedTuple):
+    """The CPU time of one item of a job."""
+
     name: str
     """With a placeholder for the size."""
     milliseconds: float
@@ -33,15 +35,20 @@ def measure(options: Options) -> list[Figure]:
     """Return the CPU time of client and services for each item. The ratio is to the smaller size."""
     del options
     small, large = ([*_measure_tenants(size), *_measure_files(size)] for size in SIZES)
+    return compare_sizes(SIZES, small, large)
+
+
+def compare_sizes(sizes: tuple[int, int], small: Sequence[Cost], large: Sequence[Cost]) -> list[Figure]:
+    """Return each cost at both sizes, with its ratio to that at the smaller size."""
     figures = []
     for costs in zip(small, large, strict=True):
-        for size, (name, milliseconds) in zip(SIZES, costs, strict=True):
+        for size, (name, milliseconds) in zip(sizes, costs, strict=True):
             ratio = milliseconds / costs[0].milliseconds
             figures.append(Figure(name=name.format(size), value=milliseconds, unit="ms of CPU", ratio=ratio))
     return figures
 
 
-def _measure_tenants(size: int) -> Iterator[_Cost]:
+def _measure_tenants(size: int) -> Iterator[Cost]:
     with run_temporary_keystead() as service:
         tenants, signer = library.connect(service), make_root_signer(service)
         names = [f"customer-{number}" for number in range(size)]
@@ -68,7 +75,7 @@ def _allow_describing_the_domain(service: Service) -> None:
     run_keystead_command(*update, "--data", str(service.data)).check_returncode()
 
 
-def _measure_files(size: int) -> Iterator[_Cost]:
+def _measure_files(size: int) -> Iterator[Cost]:
     with open_shell() as shell:
         _write_files(shell, size)
         encrypt = (KEYSTEAD, "encrypt", "plain", "--key", "data", "--output-dir", "encrypted", "--exclude", "*.tmp")
@@ -86,10 +93,10 @@ def _write_files(shell: Shell, count: int) -> None:
             (folder / f"{number}.{suffix}").write_bytes(os.urandom(2_000))
 
 
-def _measure(name: str, items: int, job: Callable[[], object]) -> _Cost:
+def _measure(name: str, items: int, job: Callable[[], object]) -> Cost:
     own = psutil.Process()
     running = ProcessorTime({str(process.pid): process for process in (own, *own.children(recursive=True))})
     ended_before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     job()
     ended = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - ended_before
-    return _Cost(name, (ended * 1000 + sum(running.read_microseconds().values()) / 1000) / items)
+    return Cost(name, (ended * 1000 + sum(running.read_microseconds().values()) / 1000) / items)

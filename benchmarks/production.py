@@ -7,9 +7,10 @@ and an audit log. It syncs nothing, so a slow disk would not affect it.
 import gc
 import json
 import random
+import sqlite3
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from math import ceil
 from pathlib import Path
 from statistics import quantiles
@@ -30,6 +31,9 @@ _LOADS_PER_TURN: Final = 2.5
 """A server's turn lasts this many times ``--seconds``. By default, the steady rounds then span a minute."""
 _WARM_UP_REQUESTS_PER_TENANT: Final = 2
 _HOUR_SECONDS: Final = 3_600
+_COUNT_WRITTEN_EVENTS: Final = (
+    "SELECT sum(events) FROM counters WHERE key = 0 AND operation = 'Encrypt' AND NOT has_error"
+)
 
 
 class Plan(NamedTuple):
@@ -81,13 +85,13 @@ def measure(options: Options) -> list[Figure]:
         reader = service.find_process("events")
         written = reader.io_counters().write_chars
         figures += _compare("steady", plan.steady, ours, theirs, folder, options)
+        request_count = sum(map(len, plan))
+        _wait_for_events(service, request_count)
         written_per_request = (reader.io_counters().write_chars - written) / len(plan.steady)
         figures.append(Figure(name="steady, event index", value=written_per_request, unit="B/request", goal="4,000"))
         first_use_share = (len(names) - len(plan.first_uses)) / len(plan.steady)
         figures.append(Figure(name="steady, first uses", value=100 * first_use_share, unit="%"))
 
-        request_count = sum(map(len, plan))
-        _wait_for_events(service, request_count)
         _check_backup(service, folder, len(names))
         wait_until(lambda: _count_archived_requests(folder) == request_count)
         run("audit", "verify", "--archive", folder / "archive", "--data", service.data)
@@ -145,6 +149,7 @@ def _count_stored_files(folder: Path) -> dict[str, int]:
 
 
 def _wait_for_events(service: Service, request_count: int) -> None:
+    """Wait until lookups find all requests, and the index has written them, which can take a minute."""
     signer = make_root_signer(service)
 
     def has_all_events() -> bool:
@@ -153,6 +158,8 @@ def _wait_for_events(service: Service, request_count: int) -> None:
         return {"Name": "Encrypt", "Count": request_count} in counts["Operations"]
 
     wait_until(has_all_events)
+    with closing(sqlite3.connect(f"file:{service.data}/events/index.sqlite?mode=ro", uri=True)) as index:
+        wait_until(lambda: index.execute(_COUNT_WRITTEN_EVENTS).fetchone() == (request_count,))
 
 
 def _check_backup(service: Service, folder: Path, key_count: int) -> None:
