@@ -184,12 +184,18 @@ def build_naming_statement(creator: str, until: str) -> dict[str, Any]:
 
 
 def omit_naming_statement(key_policy: str) -> str:
-    """Return a key policy without that statement, which gives no lasting access."""
+    """Return a key policy without that statement, which gives no access to a key that has a name."""
     document = json.loads(key_policy)
     if not isinstance(document["Statement"], list):
         return key_policy
-    lasting = [entry for entry in document["Statement"] if entry.get("Sid") != _NAMING_SID or "Condition" not in entry]
+    lasting = [entry for entry in document["Statement"] if not _is_naming_statement(entry)]
     return json.dumps({**document, "Statement": lasting})
+
+
+def _is_naming_statement(statement: Mapping[str, Any]) -> bool:
+    """The creator of a key writes its policy, and can give the Sid to any statement."""
+    needs_nameless_key = statement.get("Condition", {}).get("Null") == {_NAME_CONDITION_KEY: "true"}
+    return statement.get("Sid") == _NAMING_SID and needs_nameless_key
 
 
 def replace_access(identity: Identity, access: Access, renewed: Container[Scope] = ()) -> Identity:

@@ -8,7 +8,7 @@ from keystead.client.access.job_results import Revocation, describe_revocation
 from keystead.client.access.named_access import NamedAccess, NamedAccessCheck
 from keystead.client.access.store import UNREAD_ACCOUNTS, UNREAD_ROLES, Outcome
 from keystead.core.access.callers import CallerDirectory
-from keystead.core.identities.access_jobs import ALL_KEYS, Scope, is_prefix, replace_access
+from keystead.core.identities.access_jobs import ALL_KEYS, Scope, build_naming_statement, is_prefix, replace_access
 from keystead.core.identities.principals import AccessKey
 from keystead.core.identities.store import IdentityStore
 from keystead.core.policy.grants import Grant
@@ -21,6 +21,8 @@ NAMES = f"arn:aws:kms:us-east-1:{ACCOUNT}:alias/"
 TENANTS, EUROPE, OTHERS = (f"{NAMES}{name}*" for name in ("tenant/", "tenant/eu/", "other/"))
 REVOKED = {Scope(TENANTS): ["decrypt"]}
 ROLE = build_role("app", USER.unique_id)
+NAMING = build_naming_statement(USER.unique_id, "2100-01-01T00:00:00Z")
+LASTING = {"Action": "kms:Decrypt", "Condition": {"DateLessThan": NAMING["Condition"]["DateLessThan"]}}
 
 
 def build_tenant(*statements, names=("tenant/1",), grants=()):
@@ -68,6 +70,7 @@ WAYS_TO_A_TENANT = {
     "a policy for one name": {"user": allow_names("alias/tenant/7")},
     "a policy for the end of names": {"user": allow_names("alias/*-eu")},
     "the key policy": {"key": build_tenant(allow(USER.unique_id))},
+    "a statement with the Sid of the naming statement": {"key": build_tenant(NAMING | LASTING)},
     "a key policy for everyone": {"key": build_tenant(allow("*"))},
     "a grant": {
         "key": build_tenant(grants=(Grant(id="g", grantee=USER.unique_id, operations=frozenset({"Decrypt"})),))
@@ -92,6 +95,7 @@ def test_any_remaining_way_to_a_named_key_gives_6(way, selectors):
         {"kept": {Scope(KEY): ["decrypt"]}, "key": build_tenant(names=("payroll",))},
         {"key": build_tenant(allow(USER.unique_id), names=("payroll",))},
         {"left_out": [UNREAD_ACCOUNTS]},
+        {"key": build_tenant(NAMING)},
     ],
 )
 def test_access_to_other_keys_gives_0(state):
