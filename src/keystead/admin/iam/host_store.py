@@ -121,9 +121,16 @@ class HostStore:
         """Return whether no principal has the profile's access key."""
         return all(key.id != profile.access_key_id for identity in self.read_identities(None) for key in identity.keys)
 
-    def find_removed_principal(self, name: str) -> Identity | None:
-        """Search this host's audit trail."""
-        return evidence.find_removed_principal(self._data, read_identity_store(self._data), name)
+    def confirm_removal(self, name: str) -> Outcome | None:
+        """Search this host's audit trail, and ask the other hosts."""
+        removed = evidence.find_removed_principal(self._data, read_identity_store(self._data), name)
+        if removed is None:
+            return None
+        change = IdentityChange(self._data, "revoke-access")
+        with change.lock() as credentials:
+            if any(known.name == removed.name for known in credentials.identities):  # another host has just added it
+                return None
+        return Outcome(removed, AccessKey("", b""), self.name_installation(), status=change.status, has_changed=False)
 
     def may_be_access_key(self, word: str) -> bool:
         """Search all accounts. A trial's root user can have an access key with any ID."""

@@ -208,7 +208,7 @@ class IamStore:
         """Return the identity service's URL."""
         return self._iam.endpoint
 
-    def find_removed_principal(self, _name: str) -> Identity | None:
+    def confirm_removal(self, _name: str) -> Outcome | None:
         """Return none, because IAM does not tell."""
         return None
 

@@ -260,10 +260,11 @@ def revoke_access(store: AccessStore, names: list[str], options: AccessOptions, 
     (name,) = names
     identities = store.read_identities(name)
     arn = _expand_principal(identities, name)
-    if all(known.arn != arn for known in identities) and (removed := store.find_removed_principal(name)):
-        place = store.name_installation()
-        report = {"principal": removed.arn, "installation": place, "revoked": {}, "deleted_access_keys": []}
-        return Result(report=report, changed=False, lines=[f"{removed.arn} is already removed at {place}"])
+    if all(known.arn != arn for known in identities) and (removal := store.confirm_removal(name)):
+        removed, place = removal.before.arn, removal.installation
+        report = {"principal": removed, "installation": place, "revoked": {}, "deleted_access_keys": []}
+        verdict = f"{removed} is already removed at {place}"
+        return Result(report=report, changed=False, lines=[verdict], status=removal.status)
     return _revoke_from_principal(store, identities, find_principal(identities, arn), options, context)
 
 

@@ -129,8 +129,8 @@ class AccessStore(Protocol):
     def name_installation(self) -> str:
         """Return where changes are made: a URL, a data directory or a namespace."""
 
-    def find_removed_principal(self, name: str) -> Identity | None:
-        """Return the principal of this name if it is known to be removed."""
+    def confirm_removal(self, name: str) -> Outcome | None:
+        """Ask whether every host has the removal of a principal; return None unless it is known to be removed."""
 
     def may_be_access_key(self, word: str) -> bool:
         """Return whether a word is the ID of a present or former access key, or cannot be told from one."""

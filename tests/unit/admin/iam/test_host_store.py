@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from keystead.admin.iam import who_can
+from keystead.admin.iam import principals, who_can
 from keystead.admin.iam.host_lookup import LookupOptions
 from keystead.admin.iam.host_store import HostStore
 from keystead.cli.app import run_cli
@@ -64,6 +64,19 @@ def test_revoking_everything_ends_the_sessions_that_came_from_no_access_key(acce
     assert "all sessions" in access("revoke", "dana").err
     assert not is_valid(data, leaver)
     assert is_valid(data, colleague)
+
+
+def test_revoking_a_removed_user_gives_6_while_another_host_lacks_the_removal(access, shell, data, monkeypatch):
+    shell.run_for_json("put", "user/dana")
+    shell.run_for_json("remove", "user/dana")
+    assert "already removed" in access("revoke", "dana").out
+
+    lock = principals.lock_for_change
+    monkeypatch.setattr(principals, "lock_for_change", lambda disk, random, _, hook: lock(disk, random, "", hook))
+    monkeypatch.setattr(principals, "find_shared_database", lambda _: "postgresql://shared")
+    monkeypatch.setattr(principals, "warn_of_hosts_without_change", lambda *_: ExitStatus.WAITING)
+    assert shell.run_for_exit_status("remove", "user/dana") == ExitStatus.WAITING
+    assert run_cli(["access", "revoke", "dana", "--data", str(data)]) == ExitStatus.WAITING
 
 
 @pytest.mark.parametrize(("asked", "other"), [(PRIMARY, REPLICA), (REPLICA, PRIMARY)])
