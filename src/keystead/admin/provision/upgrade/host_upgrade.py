@@ -154,12 +154,13 @@ def _do_services_run(units: dict[str, str]) -> bool:
         Path(sys.executable),
         *(systemd_units.UNIT_DIRECTORY / name for name in present),
     ]
-    age_seconds = HostClock().now() / 1000 - max(file.stat().st_ctime for file in files if presence.exists(file))
+    changed_at = max(file.stat().st_ctime for file in files if presence.exists(file))
+    booted_at = HostClock().now() / 1000 - time.monotonic()
     asking = ("systemctl", "show", "--property=ExecMainStartTimestampMonotonic", "--value")
     starts = [
         systemd_units.run_command(*asking, unit).strip() for unit in sort_units_for_upgrade(_list_running_units())
     ]
-    return all(start.isdecimal() and time.monotonic() - int(start) / 1e6 < age_seconds for start in starts)
+    return all(start.isdecimal() and booted_at + int(start) / 1e6 > changed_at for start in starts)
 
 
 def _list_next_steps(*, back: bool) -> Iterator[Remark]:

@@ -5,6 +5,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -22,7 +23,7 @@ from keystead.host.advice import Selection, select_installation
 from keystead.host.config.module_schema import ROOT_SECRET_ID_FILE
 from keystead.host.layout import SystemdLayout
 from keystead.host.service_names import HSM_CONFIG_FILE, write_module_list
-from keystead.host.system import HostDisk
+from keystead.host.system import HostClock, HostDisk
 from keystead.persistence.domain.domain_directory import publish_data_format_level
 from tests.hosts import pages
 from tests.twice import run_twice
@@ -107,16 +108,25 @@ def test_services_are_upgraded_in_order_and_rolled_back_in_reverse_order(command
 
 
 def test_services_that_run_the_installed_program_are_not_restarted(commands, monkeypatch, capsys):
-    answer, starts = systemd_units.run_command, {}
+    """However long systemd takes to say when they started."""
+    answer, starts, delays = systemd_units.run_command, {}, []
 
     def run_systemctl(*command):
         if "restart" in command:
-            starts[command[-1]] = str(time.monotonic_ns() // 1000 + 50_000)  # the times of files are coarse
-        return starts.get(command[-1], "0") if "show" in command else answer(*command)
+            starts[command[-1]] = str(time.monotonic_ns() // 1000 + 30_000_000)  # the times of files are coarse
+        if "show" not in command:
+            return answer(*command)
+        delays.append(60)
+        return starts.get(command[-1], "0")
 
     def run(*words):
         return subprocess.CompletedProcess(words, run_cli(list(words)), *capsys.readouterr())
 
+    clock = SimpleNamespace(
+        now=lambda: HostClock().now() + 1000 * sum(delays), monotonic=lambda: time.monotonic() + sum(delays)
+    )
+    monkeypatch.setattr(host_upgrade, "time", clock)
+    monkeypatch.setattr(host_upgrade, "HostClock", lambda: clock)
     monkeypatch.setattr(systemd_units, "run_command", run_systemctl)
     run_twice(run, "upgrade host")
     assert list_restarted_services(commands) == UPGRADE_ORDER
