@@ -5,7 +5,7 @@ import json
 import re
 import shlex
 import shutil
-from contextlib import chdir, redirect_stderr, redirect_stdout
+from contextlib import chdir, contextmanager, redirect_stderr, redirect_stdout
 from subprocess import CompletedProcess
 from unittest.mock import AsyncMock, Mock
 
@@ -16,14 +16,16 @@ from keystead.cli.app import run_cli
 from keystead.core.domain.change_request import ReplaceDomainSettings
 from keystead.core.protocols.coordination import InstalledDomainVersion
 from keystead.host import terminal
+from keystead.host.config.host_settings import HostSettings
+from keystead.host.config.settings_file import SETTINGS_FILE, write_settings_file
 from keystead.host.exit_status import ExitStatus
 from keystead.transport.clients import coordinator_client
-from tests.acceptance.domain_operator import DomainOperator, remove_delay_before_retirement
+from tests.acceptance.domain_operator import DomainOperator
 from tests.acceptance.probes import get_outcome, wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.twice import run_twice
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("domain twice")]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 KEY = "keystead-data/operator/operator_key"
 MEDIUM = ("medium", "--passphrase-file", "passphrase")
 
@@ -58,14 +60,19 @@ class Host:
         return json.loads(self.run("key", "shred", name, "--yes", "--json").stdout)["id"]
 
 
-@pytest.fixture(scope="module")
-def host(tmp_path_factory):
-    data = tmp_path_factory.mktemp("twice") / "keystead-data"
+@contextmanager
+def running_host(folder, *, seconds_until_retirement):
+    data = folder / "keystead-data"
+    overrides = {"coordinator": {"rotation_settle": seconds_until_retirement}}
+    write_settings_file(data / SETTINGS_FILE, HostSettings(overrides=overrides))
     with running_keystead(data) as service:
-        service.stop()
-    remove_delay_before_retirement(data)
-    with running_keystead(data) as service:
-        host = Host(service)
+        yield Host(service)
+
+
+@pytest.fixture
+def host(tmp_path):
+    """Each test has its own, because backups, rotations and rules change what the next command has to do."""
+    with running_host(tmp_path, seconds_until_retirement=0) as host:
         host.operator.set_min_retirement_time(0)
         yield host
 
@@ -177,8 +184,7 @@ def test_an_erasure_asks_first_and_again_only_for_more(host, monkeypatch):
 
 
 def test_a_running_rotation_is_not_begun_again_and_is_aborted_once(tmp_path):
-    with running_keystead(tmp_path / "keystead-data") as service:
-        host = Host(service)
+    with running_host(tmp_path, seconds_until_retirement=3600) as host:  # a retired rotation cannot be aborted
         reports = [json.loads(host.run("rotation", "begin", "--json").stdout) for _ in range(2)]
         assert [(report["number"], report["changed"]) for report in reports] == [(1, True), (1, False)]
         host.operator.wait_for_stage("resealed")
@@ -200,9 +206,14 @@ def test_a_change_in_flight_is_awaited_again_and_counts_only_if_it_is_installed(
             ReplaceDomainSettings(replace(host.operator.state.parameters, retirement_ms=0))
         )
         module.suspend()
-        with pytest.raises(TimeoutError):
-            host.operator.install(token, timeout=1)
-        host.operator.wait_until(lambda: host.operator.read_installation_status().in_flight_hash is not None)
+
+        def submit_and_give_up():
+            """On a busy machine, the time can be up before the coordinator has the token."""
+            with pytest.raises(TimeoutError):
+                host.operator.install(token, timeout=1)
+            return host.operator.read_installation_status().in_flight_hash is not None
+
+        host.operator.wait_until(submit_and_give_up)
 
         async def resume_and_install(*arguments):
             module.resume()
