@@ -7,9 +7,10 @@ from contextlib import closing
 from math import inf
 
 import pytest
+from botocore.exceptions import ClientError
 
 from keystead.host.terminal import ExitStatus
-from tests.acceptance.probes import wait_until
+from tests.acceptance.probes import SINGLE_ATTEMPT_RETRIES, wait_until
 from tests.acceptance.service import change_settings, only_sqlite, run_keystead_command, running_keystead
 from tests.acceptance.service_processes import find_free_port
 from tests.certificates import create_localhost_certificate
@@ -150,8 +151,9 @@ def test_apply_restarts_what_must_restart_and_returns_if_that_fails(tmp_path):
         assert "settings-not-applied" in run("status", "--check", "--json").stdout
         run_twice(run, "host apply")
         wait_until(lambda: any(archive.iterdir()))
-        with pytest.raises(client.exceptions.LimitExceededException):
-            client.create_key()
+        # boto3 takes this error for throttling, and would pause for up to two minutes between its attempts.
+        with pytest.raises(ClientError, match="LimitExceededException"):
+            service.create_client(retries=SINGLE_ATTEMPT_RETRIES).create_key()
         assert re.search(r"most_keys +1 +keystead.toml", run("host", "show").stdout)
 
         change_settings(data, overrides={"authentication": {"operator_key": "missing"}})

@@ -98,7 +98,8 @@ def test_restarted_modules_rewrap_no_shredded_key_and_its_backup_ends_the_block(
         modify_repository(data, ("UPDATE keys SET head_hash = ?", live_row[1:]))
         wait_until(lambda: "backup fetch" in run("repository", "losses"))
         run_twice(partial(run_for_data, data), "backup fetch", "--recovery-key", recovery_key)
-        operator.wait_for_stage("resealed")
+        # The old domain key is retired a minute after the rotation began, which may have passed by now.
+        operator.wait_until(lambda: operator.read_rotation_status().stage in {"resealed", "retired"})
     assert query_repository(data, "SELECT token FROM key_tokens") == tokens
 
 

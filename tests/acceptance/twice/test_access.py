@@ -4,7 +4,7 @@ import json
 import os
 import uuid
 from pathlib import Path
-from shutil import copytree
+from shutil import copytree, ignore_patterns
 from subprocess import CompletedProcess
 
 import pytest
@@ -20,7 +20,7 @@ from tests.acceptance.probes import wait_until
 from tests.acceptance.service import running_keystead
 from tests.twice import run_twice
 
-pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("access twice")]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300), pytest.mark.xdist_group("access twice")]
 WAYS = pytest.mark.parametrize("way", [(), ("--iam",)], ids=["host", "iam"])
 UNKNOWN_ID = "AKIA" + "A" * 16
 
@@ -221,9 +221,8 @@ def test_a_killed_kmip_registration_is_finished_by_repeating_it(run, user, monke
 
 
 def test_sessions_and_keys_are_replaced_each_time_but_principals_are_restored_once(run, host, user):
-    copytree(
-        host.data / "authentication", "older/authentication", ignore=lambda _, names: [n for n in names if ".sock" in n]
-    )
+    # The service may rename a temporary file at any moment, such as that with the last uses.
+    copytree(host.data / "authentication", "older/authentication", ignore=ignore_patterns("*.sock*", "*.new"))
     run("principal", "put", f"user/{user}")
     run_twice(run, "principal session", user)
     run_twice(run, "principal end-sessions", user)

@@ -14,6 +14,7 @@ from tests.twice import run_twice
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 def test_a_host_is_set_up_and_changed_twice(monkeypatch: pytest.MonkeyPatch) -> None:
     with TemporaryDirectory() as folder, running_server() as server:
         monkeypatch.chdir(folder)

@@ -8,8 +8,11 @@ import pytest
 from keystead.backup.state.continuous_files import read_policy
 from keystead.host.config.applied import read_applied_settings
 from keystead.host.exit_status import ExitStatus
+from tests.acceptance.probes import wait_until
 from tests.acceptance.service import run_keystead_command, running_keystead
 from tests.twice import run_twice
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture
@@ -23,6 +26,16 @@ def run_in(data: Path):
 
 def list_files(*directories: Path) -> list[Path]:
     return sorted(path for directory in directories for path in directory.rglob("*"))
+
+
+def check_once_archived(run) -> dict:
+    """Return the first check that does not find the archiver still copying the files that it found at its start."""
+
+    def check() -> dict | None:
+        report = json.loads(run("status", "--check", "--json").stdout)
+        return None if "audit-archive-behind" in [finding["code"] for finding in report["findings"]] else report
+
+    return wait_until(check)
 
 
 def test_a_rehearsal_becomes_the_original_and_passes_the_check(tmp_path, other_disk, key_option):
@@ -52,8 +65,7 @@ def test_a_rehearsal_becomes_the_original_and_passes_the_check(tmp_path, other_d
         unmounted.rename(archive)
 
         run_twice(run, "restore", "--finish", *key_option, "--take-over")
-        check = run("status", "--check", "--json")
-        failed = json.loads(check.stdout)["failed_checks"]
+        failed = check_once_archived(run)["failed_checks"]
         assert not failed, failed
         assert read_policy(restored).keep == 3
         assert read_applied_settings(restored).audit_archives == (str(archive),)

@@ -2,8 +2,8 @@
 
 import sqlite3
 from contextlib import closing
+from pathlib import Path
 
-import psutil
 import pytest
 
 from keystead.core.audit import blocks
@@ -48,18 +48,24 @@ def read_version_and_hashes(tmp_path):
         ).fetchone()
 
 
+def count_written_bytes():
+    """Count only this thread. The process's figure includes other tests' threads, and each child that has ended."""
+    counters = dict(line.split(": ") for line in Path("/proc/thread-self/io").read_text().splitlines())
+    return int(counters["wchar"])
+
+
 @pytest.mark.slow
 def test_a_full_index_of_many_keys_writes_less_than_4000_bytes_for_a_request(index):
     """At 50 requests per second, while as many events expire."""
     index.upgrade(13)
     record(index, FIRST, range(1, 8_001), keys=5_000)
-    before = psutil.Process().io_counters().write_chars
+    before = count_written_bytes()
     for first in range(8_001, 11_001, 50):
         index.commit_if_due()
         record(index, FIRST, range(first, first + 50), keys=5_000)
         index.remove_oldest(has_expired=(first - 7_950).__gt__)
     index.commit_if_due()
-    assert (psutil.Process().io_counters().write_chars - before) / 3_000 < 4_000
+    assert 0 < (count_written_bytes() - before) / 3_000 < 4_000
     assert find(index, FIRST) == list(range(11_000, 3_000, -1))
 
 
