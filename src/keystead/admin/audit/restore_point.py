@@ -18,7 +18,7 @@ from keystead.host.service_names import AUTHENTICATION_SERVICE
 from keystead.host.system import HostClock, HostDisk
 from keystead.primitives import presence
 
-_FILE: Final = "restore-point.json"
+RESTORE_POINT_FILE: Final = "restore-point.json"
 
 
 class RestorePoint(msgspec.Struct, frozen=True):
@@ -49,7 +49,7 @@ def record_restore_point(data: Path) -> None:
         positions = read_trail_positions(data)
     if presence.is_dir(data / AUTHENTICATION_SERVICE):
         point = RestorePoint(HostClock().now(), positions)
-        HostDisk(data / AUTHENTICATION_SERVICE).write(_FILE, msgspec.json.encode(point))
+        HostDisk(data / AUTHENTICATION_SERVICE).write(RESTORE_POINT_FILE, msgspec.json.encode(point))
 
 
 def read_module_restore_time(trail: Path) -> int:
@@ -60,7 +60,8 @@ def read_module_restore_time(trail: Path) -> int:
 
 def read_restore_point(data: Path) -> RestorePoint:
     """Return the last restore. Without a readable record, the result excuses no missing trail."""
+    content = HostDisk(data / AUTHENTICATION_SERVICE).read(RESTORE_POINT_FILE)
     try:
-        return msgspec.json.decode(HostDisk(data / AUTHENTICATION_SERVICE).read(_FILE) or b"{}", type=RestorePoint)
+        return msgspec.json.decode(content or b"{}", type=RestorePoint)
     except msgspec.DecodeError:
         return RestorePoint()

@@ -10,13 +10,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from keystead.admin.audit.restore_point import record_restore_point
+from keystead.admin.audit.restore_point import RESTORE_POINT_FILE, record_restore_point
 from keystead.admin.backup.restore import record
 from keystead.backup.full import old_copies
 from keystead.backup.full.scratch import SCRATCH_PREFIX, Scratch, create_temporary_directory
 from keystead.backup.settings.supervised import write_restored_file
 from keystead.backup.state import copy_mark
 from keystead.backup.state.restored_version import record_restored_version
+from keystead.core.audit.breaks import RESTORE_TIME_FILE
 from keystead.errors import ForbiddenError, OperatorError, RepositoryUnavailable
 from keystead.host import compose, restore_marker, volumes
 from keystead.host.config import production
@@ -44,6 +45,7 @@ from keystead.primitives import presence
 
 _PUBLIC_FILE_MODE: Final = 0o644
 _MEMORY_DIRECTORY: Final = Path("/run")
+_FILES_WITH_RESTORE_TIME: Final = frozenset({SQLITE_FILE.name, RESTORE_POINT_FILE, RESTORE_TIME_FILE})
 
 
 @contextmanager
@@ -67,7 +69,7 @@ def create_data_directory(data: Path) -> Iterator[Path]:
             _write_settings(restored, data)
             _require_named_region(restored, data)
             _mark_as_restored(restored)
-            if record.has_same_result(data, restored):
+            if record.has_same_result(data, restored) and _has_all_files(data, restored):
                 return
             record.update_record(restored)
             for path in [*presence.walk(restored), restored]:
@@ -82,6 +84,16 @@ def create_data_directory(data: Path) -> Iterator[Path]:
         restore_marker.remove_restore_marker(data)
     except OSError as error:
         raise OperatorError(f"cannot create {data}: {error.strerror}", "choose another directory with --data") from None
+
+
+def _has_all_files(data: Path, restored: Path) -> bool:
+    """Return whether an earlier result has each file of a new one, such as the settings and the ended sessions."""
+    for file in presence.walk(restored):
+        if presence.is_file(file) and file.name not in _FILES_WITH_RESTORE_TIME:
+            earlier = data / file.relative_to(restored)
+            if not presence.is_file(earlier) or earlier.read_bytes() != file.read_bytes():
+                return False
+    return True
 
 
 def _mark_as_restored(restored: Path) -> None:
@@ -128,7 +140,7 @@ def _require_empty(data: Path) -> None:
     if not presence.is_dir(data) or not all(path.name.startswith(ignored) for path in data.iterdir()):
         problem = f"{data} is not empty"
         if record.is_unused_result(data):
-            problem += ": it has an earlier restore with other keys, users or options"
+            problem += ": it has an earlier restore with other keys, users, settings or options"
         elif presence.is_dir(data) and presence.exists(data / INSTALLATION_FILE):
             problem += ": it has an installation, whose later changes a restore would destroy"
         raise ForbiddenError(problem, "choose an empty directory with --data")

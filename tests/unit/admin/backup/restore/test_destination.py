@@ -99,3 +99,18 @@ def test_a_repeated_restore_keeps_a_result_that_the_target_has_outgrown(site, ho
     site.restore("--data", "new", status=ExitStatus.REFUSED)
     assert "an earlier restore with other keys" in site.messages
     assert Path("new", SQLITE_FILE).read_bytes() == before
+
+
+def test_a_repeated_restore_does_not_accept_a_result_in_which_revoked_sessions_work(site, host):
+    site.restore("--data", "new")
+    users, now = host.open_users(), host.clock.now()
+    users.revoke_sessions(users.identities[0].unique_id, now, now)
+    host.ship()
+    site.restore("--data", "new", status=ExitStatus.REFUSED)
+
+
+@pytest.mark.usefixtures("host")
+def test_a_repeated_restore_does_not_accept_a_result_without_its_root_secret(site):
+    site.restore("--data", "new")
+    min(Path("new").glob("*/root-slot-*")).unlink()
+    site.restore("--data", "new", status=ExitStatus.REFUSED)
