@@ -127,6 +127,14 @@ def test_retiring_keeps_the_last_access_key(run, user):
     assert list_keys(run, user) == [newer["access_key"]]
 
 
+def test_the_old_access_key_does_not_pass_for_retired_once_its_successor_is_revoked(run, user):
+    run("principal", "put", f"user/{user}")
+    old, new = (json.loads(run("access", "issue", user, "--output", file, "--json").stdout) for file in ("old", "new"))
+    assert run("access", "revoke", new["access_key"]).returncode == 0
+    assert run("access", "retire", user, "--yes").returncode == ExitStatus.REFUSED
+    assert list_keys(run, user) == [old["access_key"]]
+
+
 def test_access_keys_of_any_account_are_revoked_by_their_ids(run, user):
     arn = f"arn:aws:iam::111122223333:user/{user}"
     run("principal", "put", arn)

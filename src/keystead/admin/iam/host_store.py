@@ -113,9 +113,11 @@ class HostStore:
         return Profile(name=name, region=region, endpoint=endpoint.url, services=services, certificates=certificates)
 
     def list_deleted_access_keys(self, user: Identity) -> list[str]:
-        """Return those that the identity store's history remembers."""
+        """Return those that the identity store's history remembers, unless one was the successor of a present key."""
         keys = list_access_keys(read_identity_store(self._data))
-        return [key.id for key in keys if key.is_deleted and key.id and key.owner == user.unique_id]
+        deleted = [key for key in keys if key.is_deleted and key.id and key.owner == user.unique_id]
+        has_lost_successor = any(gone.created > present.created for gone in deleted for present in user.keys)
+        return [] if has_lost_successor else [key.id for key in deleted]
 
     def is_revoked(self, profile: Profile) -> bool:
         """Return whether no principal has the profile's access key."""
