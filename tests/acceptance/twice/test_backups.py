@@ -1,5 +1,6 @@
 """The backup commands can run twice."""
 
+import json
 from functools import partial
 
 import pytest
@@ -27,7 +28,9 @@ def test_a_repeated_command_takes_no_backup_unless_that_is_its_purpose(tmp_path)
 
         (tmp_path / replaced["file"]).unlink()
         run_twice(run, "backup setup", "--to", "target")
-        run_twice(run, "backup setup", "--to", "target", "--keep", 3)
+        limited, _ = run_twice(run, "backup setup", "--to", "target", "--keep", 3)
+        (tmp_path / limited["file"]).write_bytes(b"damaged")
+        assert json.loads(run("backup", "setup", "--to", "target", "--json").stdout)["file"] != limited["file"]
         run_twice(run, "backup now")
         file = tmp_path / "keystead-data/keystead.toml"
         file.write_text(f"rotation_age = 2592000\n{file.read_text()}")

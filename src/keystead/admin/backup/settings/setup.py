@@ -21,7 +21,7 @@ from keystead.admin.backup.common.time_limit import call_in_time
 from keystead.admin.backup.common.writer import includes_root_secrets
 from keystead.admin.backup.settings import continuous, continuous_units, key_evidence, notices, reverted_setup
 from keystead.admin.backup.settings.key_changes import KeyChange
-from keystead.admin.backup.status import automatic_status, target_status
+from keystead.admin.backup.status import automatic_status, read_back, target_status
 from keystead.admin.backup.status.automatic_status import StoredBackupReport
 from keystead.admin.backup.status.continuous_status import read_continuous_backup_status
 from keystead.admin.backup.status.drill_status import DRILL_OPTIONS, choose_simplest_way
@@ -192,7 +192,7 @@ def _collect_evidence(data: Path, keys: KeyChange, target: ReplayOptions, dialog
 
 def _describe_unchanged(directories: Sequence[Path], change: _Change, verdict: str) -> Result | None:
     """Return the result of a command whose goal holds in every region; None if there is something to do."""
-    found = [find_current_backup(region) if _has_settings(region, change) else None for region in directories]
+    found = [_read_current_backup(region) if _has_settings(region, change) else None for region in directories]
     reports = [report for report in found if report is not None]
     if len(reports) < len(directories):
         return None
@@ -214,6 +214,13 @@ def _has_settings(data: Path, change: _Change) -> bool:
             return False
     is_recorded = change.keys.request.given not in change.evidence.replaced and record.derive_policy(policy) == policy
     return is_recorded and change.keys.apply(record, change.evidence) == record
+
+
+def _read_current_backup(data: Path) -> StoredBackupReport | None:
+    """Like ``find_current_backup``, after the coordinator has read the backup back, as it does for ``status``."""
+    with chdir(data):  # the absolute path may be too long for a socket
+        shipping = asyncio.run(read_continuous_backup_status())
+    return find_current_backup(data) if asyncio.run(read_back.refresh_comparison(data, shipping)) else None
 
 
 def find_current_backup(data: Path) -> StoredBackupReport | None:
