@@ -13,7 +13,7 @@ from keystead import errors
 from keystead.client import key_changes
 from keystead.client.connection import connect
 from keystead.client.key_names import expand_key_name
-from keystead.client.key_reports import build_report
+from keystead.client.key_reports import build_report, format_timestamp
 from keystead.client.streams import read_file
 from keystead.core.key_text import decode_any_base64, normalize_key
 from keystead.core.keys import specs
@@ -69,39 +69,45 @@ def import_key(
 def _accept_imported_key(
     client: KmsClient, metadata: Mapping[str, Any], key: key_changes.CreateKeyOptions, material: bytes
 ) -> Result:
-    """Return the result for an enabled key that has this material; raises ForbiddenError for any other."""
+    """Return the result for an enabled key that has this material for good; raises ForbiddenError for any other."""
     from keystead.client.existing_keys import accept_existing_key  # noqa: PLC0415 - slow to import
 
     result = accept_existing_key(client, metadata, key, has_same_material=True)
+    if "ValidTo" in metadata:
+        expiry = format_timestamp(metadata["ValidTo"])
+        raise errors.ForbiddenError(
+            f"a key named {key.name} already exists, and its material expires on {expiry}",
+            "keep your copy of the material. To change the date, import it again with aws kms import-key-material",
+        )
     if key.spec == specs.SYMMETRIC_DEFAULT:
         if _find_material_state(client, metadata, material) in {"CURRENT", "NON_CURRENT"}:
             return result
         raise errors.ForbiddenError(
             f"a key named {key.name} already exists", "choose another name, or add --rotate to give it this material"
         )
-    # Other material has no ID. But such a key accepts only the material that it has, which changes only an expiry.
-    if "ValidTo" not in metadata:
-        try:
-            _send_material(client, material, metadata["Arn"])
-        except errors.ServiceError as error:
-            if error.code not in {"IncorrectKeyMaterialException", "AccessDeniedException"}:
-                raise
-        else:
-            return result
-    raise key_changes.build_name_taken_error(key.name)
+    # Other material has no ID. But such a key accepts only the material that it has, which changes nothing.
+    try:
+        _send_material(client, material, metadata["Arn"])
+    except errors.ServiceError as error:
+        if error.code not in {"IncorrectKeyMaterialException", "AccessDeniedException"}:
+            raise
+        raise key_changes.build_name_taken_error(key.name) from None
+    return result
 
 
 def _find_material_state(client: KmsClient, metadata: Mapping[str, Any], material: bytes) -> str:
-    """Return the ``KeyMaterialState`` of material in a symmetric key; empty unless the key is seen to have it."""
+    """Return the ``KeyMaterialState`` of material in a symmetric key; empty unless the key is seen to keep it."""
     from keystead.core.tokens.key_token import compute_material_id  # noqa: PLC0415 - only a repetition needs it
 
     wanted = compute_material_id(metadata["KeyId"], material, b"").hex()
-    if metadata.get("CurrentKeyMaterialId") == wanted and metadata["KeyState"] != "PendingImport":
+    is_kept = metadata["KeyState"] != "PendingImport" and "ValidTo" not in metadata
+    if is_kept and metadata.get("CurrentKeyMaterialId") == wanted:
         return "CURRENT"
     with suppress(errors.ServiceError):
         selection = {"KeyId": metadata["Arn"], "IncludeKeyMaterial": "ALL_KEY_MATERIAL"}
         for entry in client.iter_all("ListKeyRotations", "Rotations", **selection):
-            if (entry.get("KeyMaterialId"), entry.get("ImportState")) == (wanted, "IMPORTED"):
+            is_present = (entry.get("KeyMaterialId"), entry.get("ImportState")) == (wanted, "IMPORTED")
+            if is_present and "ValidTo" not in entry:
                 return str(entry["KeyMaterialState"])
     return ""
 

@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 import uuid
 from base64 import b64decode
 from pathlib import Path
@@ -19,6 +20,7 @@ from keystead.client.key_import import _send_material
 from keystead.host import terminal
 from keystead.host.client_options import ConnectionOptions
 from keystead.host.terminal import ExitStatus
+from keystead.primitives.owner_keys import wrap_for_import
 from tests.twice import run_twice
 
 pytestmark = pytest.mark.slow
@@ -179,6 +181,24 @@ def test_an_import_is_repeated_or_finished_only_with_the_same_material(run, say,
         Path(file).write_bytes(ec.generate_private_key(ec.SECP256K1()).private_bytes(*layout))
     run_twice(run, "key import", f"{name}-2", "own")
     assert "already exists" in say(f"key import {name}-2 other", ExitStatus.REFUSED)
+
+
+def test_material_that_will_expire_does_not_pass_for_a_repeated_import(say, client, name):
+    """Its owner imports it again to keep it, and could discard the file after a success."""
+    Path("own").write_bytes(material := os.urandom(32))
+    say(f"key import {name} own")
+    arn = key_changes.find_key(client, f"alias/{name}")["Arn"]
+    wrapping = {"WrappingAlgorithm": "RSA_AES_KEY_WRAP_SHA_256", "WrappingKeySpec": "RSA_2048"}
+    parameters = client.request("GetParametersForImport", KeyId=arn, **wrapping)
+    client.request(
+        "ImportKeyMaterial",
+        KeyId=arn,
+        ImportToken=parameters["ImportToken"],
+        EncryptedKeyMaterial=wrap_for_import(material, b64decode(parameters["PublicKey"])),
+        ValidTo=int(time.time()) + 86_400,
+    )
+    assert "expires" in say(f"key import {name} own", ExitStatus.REFUSED)
+    say(f"key import {name} own --rotate", ExitStatus.REFUSED)
 
 
 def test_an_output_that_matches_stays_and_any_other_is_refused(run, say, name):
