@@ -236,10 +236,12 @@ def _require_running(data: Path) -> None:
 
 def _resume_backups(data: Path, keys: Sequence[GivenKey], dialog: Dialog) -> list[str]:
     """Return the targets that cannot be used; raises ForbiddenError if the original has written to one since."""
-    identities = [key.identity for key in keys]
+    identities, waiting = [key.identity for key in keys], _list_waiting_backups(data)
+    if waiting and (found := record.read_record(data)):
+        inheritance.warn_of_dropped_keys(data, found.recovery_keys, identities, dialog)
     return [
         f"its backups to {plan.target} do not work yet"
-        for region, plan in _list_waiting_backups(data).items()
+        for region, plan in waiting.items()
         if not inheritance.enable_restored_backups(region, plan, identities, dialog)
     ]
 

@@ -68,17 +68,23 @@ def restore_from_target(
             directories = [result.scratch.directory for result in results.values()]
             adoption.check_databases(directories, options.survivor, builder)
             return builder.result
-        plans = {}
+        plans, fingerprints = {}, set[str]()
         for (directory, result), tested in zip(results.items(), [report, *report.regions], strict=True):
             choices = read_last_choices(result.scratch.directory, result.stream.directory)
             destination.move_scratch(result.scratch, restored / directory)
             create.record_restored_backup(restored / directory, result.summary.manifest, tested.proof)
             record_restoring_key(restored / directory, identity, options.source.absolute_target, choices)
             plans[tested.region] = _plan_backups(options, choices)
+            fingerprints.update(choices.recipients if choices else ())
         is_staged = is_staging_directory(data.absolute())
         is_automatic = "/" in report.backup  # automatic backups must not go to the directory of an extra copy
         plans = plans if is_automatic and not is_staged else {}
-        record.update_record(restored, lost_revocations=report.lost_revocations, backups=plans)
+        record.update_record(
+            restored,
+            lost_revocations=report.lost_revocations,
+            backups=plans,
+            recovery_keys=sorted(fingerprints),
+        )
         if is_staged and is_automatic:
             _record_target(restored, options)
         adoption.adopt_databases([restored / directory for directory in results], options.survivor, data, builder)

@@ -24,6 +24,8 @@ class RestoreRecord(msgspec.Struct, frozen=True):
     lost_revocations: list[str] = []
     backups: dict[str, BackupPlan] = {}
     """By region, how to resume the backups under ``keystead up``."""
+    recovery_keys: list[str] = []
+    """The fingerprints of the original's. They are only named, and never become recipients."""
 
 
 def read_record(data: Path) -> RestoreRecord | None:

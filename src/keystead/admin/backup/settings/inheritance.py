@@ -88,6 +88,16 @@ def enable_restored_backups(data: Path, plan: BackupPlan, identities: Sequence[a
     return _enable_backups(data, plan, keys, predecessors.read_predecessors(data), dialog, is_restored=True)
 
 
+def warn_of_dropped_keys(data: Path, former: Collection[str], given: Sequence[age.Identity], dialog: Dialog) -> None:
+    """Name the original's recovery keys that a restored host was not given. ``former`` are their fingerprints."""
+    if others := sorted(set(former) - {recovery_keys.compute_fingerprint(identity.recipient) for identity in given}):
+        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
+        dialog.report_progress(
+            f"warning: these recovery keys of the original will not open this host's backups: {', '.join(others)}",
+            f"for each that you still trust: {adding}",
+        )
+
+
 def wait_for_first_backup(data: Path, dialog: Dialog) -> None:
     """Return once the running host has stored a full backup that passed its test; raises OperatorError."""
     setup.require_passed_test(setup.order_backup(data, setup.require_policy(data), dialog))

@@ -17,7 +17,6 @@ from keystead.admin.provision import existing_host, finish_restore
 from keystead.admin.provision.setup import archive_directories, inherit, production_host
 from keystead.admin.provision.setup.deployment_targets import DEPLOYMENT_TARGETS
 from keystead.admin.provision.setup.host_options import HostOptions
-from keystead.backup.full.recovery_keys import compute_fingerprint
 from keystead.backup.settings.value import SETTINGS_FILE, InstallationSettings, read_settings_file, write_settings_file
 from keystead.backup.state import copy_mark
 from keystead.backup.state.continuous_files import read_catalog
@@ -190,13 +189,7 @@ def _enable_backups(held: InstallationSettings, options: HostOptions, identities
     if not identities:
         print_message("backups stay off, because a restored host encrypts only to the keys after --recovery-key")
         return False
-    given = {compute_fingerprint(identity.recipient) for identity in identities}
-    if others := sorted(set(held.recovery_key_fingerprints) - given):
-        adding = format_command("backup", "recipient", "add", "--recovery-key", "FILE", data=data)
-        print_message(
-            f"warning: these recovery keys of the original will not open this host's backups: {', '.join(others)}",
-            f"for each that you still trust: {adding}",
-        )
+    inheritance.warn_of_dropped_keys(data, held.recovery_key_fingerprints, identities, TerminalDialog())
     try:
         return inheritance.enable_restored_backups(data, plan, identities, TerminalDialog())
     except ForbiddenError:
