@@ -216,7 +216,8 @@ class FullBackups:
         """Take and store a backup; return False if a change of the domain has interrupted it."""
         if await summarize_losses(self._context.database) is not None:
             raise ChangesMissing("committed changes are missing from the database: run `keystead repository losses`")
-        if shipper.was_rolled_back and policy.order.startswith(backup_catalog.INCIDENTAL_ORDER_PREFIX):
+        is_incidental = policy.order.startswith(backup_catalog.INCIDENTAL_ORDER_PREFIX)
+        if shipper.was_rolled_back and is_incidental:
             raise ChangesStopped(
                 "this host has gone back in time, and would hide the newer data: see `keystead status`"
             )
@@ -248,7 +249,7 @@ class FullBackups:
         await self._save(replace(catalog, uploads=(*catalog.uploads, entry)))
         await shipper.run_upload(store.upload, entry, self._writer.locate_ciphertext(backup_id))
         last = next(reversed(catalog.entries), None)
-        is_ordered = policy.order != ("" if last is None else last.order)
+        is_ordered = not is_incidental and policy.order != ("" if last is None else last.order)
         await self._record(entry, report.record, permits_drop=entry.has_way_back and (is_ordered or not is_on_host))
         await self._save(replace(catalog, entries=(*catalog.entries, entry), failure="", failed_order=""))
         return True

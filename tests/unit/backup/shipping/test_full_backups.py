@@ -13,7 +13,7 @@ from keystead.admin.backup.status import automatic_status
 from keystead.backup.shipping import service
 from keystead.backup.state import continuous_files, full_files
 from keystead.backup.target.targets import DirectoryTarget, format_segment_name
-from keystead.core.backup.catalog import DAY_MS, Proof
+from keystead.core.backup.catalog import DAY_MS, INCIDENTAL_ORDER_PREFIX, Proof
 from keystead.errors import ChangesStopped, PeerUnavailable
 from keystead.host.system import HostDisk
 from tests.simulators import backup_host
@@ -57,9 +57,11 @@ def test_a_backup_that_decays_in_the_target_is_replaced(host):
     assert [entry.is_usable for entry in host.run_round()] == [False, True]
 
 
-def test_a_backup_on_the_data_s_disk_permits_a_drop_only_if_it_was_ordered(host):
+def test_a_backup_on_the_data_s_disk_permits_a_drop_only_if_an_operator_has_asked_for_it(host):
     host.back_up()
-    assert host.execute("SELECT permits_drop FROM backups ORDER BY taken") == [(0,), (1,)]
+    host.clock.offset += 1_000
+    host.run_round(order=f"{INCIDENTAL_ORDER_PREFIX}settings")
+    assert host.execute("SELECT permits_drop FROM backups ORDER BY taken") == [(0,), (1,), (0,)]
 
 
 def test_a_reverted_host_neither_takes_nor_deletes_backups(host):
