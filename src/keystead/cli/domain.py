@@ -17,6 +17,10 @@ app.add_typer(domain_request.app)
 @app.command()
 def show(
     *,
+    statement_fingerprint: Annotated[
+        bool,
+        typer.Option("--statement-fingerprint", help="Print only the value against which customers verify erasures."),
+    ] = False,
     data: DataOption = DEFAULT_DATA_DIRECTORY,
     domain_directory: DomainDirectoryOption = None,
     domain: DomainIdOption = None,
@@ -26,7 +30,7 @@ def show(
     from keystead.admin.domain.overview import show_domain
 
     source = DomainDocumentLocation(data=data, directory=domain_directory, domain=domain)
-    return show_domain(source)
+    return show_domain(source, only_fingerprint=statement_fingerprint)
 
 
 @app.command("status")

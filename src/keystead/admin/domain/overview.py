@@ -24,11 +24,11 @@ from keystead.transport.clients.coordinator_client import fetch_status
 from keystead.transport.unix import UnixNetwork
 
 
-def show_domain(source: DomainDocumentLocation) -> Result:
-    """Return the newest state of the domain."""
+def show_domain(source: DomainDocumentLocation, *, only_fingerprint: bool = False) -> Result:
+    """Return the newest state of the domain, or as text only its statement fingerprint."""
     domain = read_domain(source)
     report = build_state_report(domain.state, domain.hash)
-    return Result(report=report, lines=describe_state(report))
+    return Result(report=report, lines=[report.statement_fingerprint] if only_fingerprint else describe_state(report))
 
 
 def show_domain_status(data: Path) -> Result:

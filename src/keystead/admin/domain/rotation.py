@@ -259,7 +259,7 @@ def _describe_healing(healing: Healing | None) -> Iterator[str]:
     else:
         verdict, names = "yes" if healing.healed else "partly", ", ".join(healing.renewed)
         yield f"renewed    {verdict}: copies of {names} from before their renewals began do not open the new domain key"
-        yield "remains    a copy keeps existing key versions, access keys, and the means to pose as its module"
+        yield "remains    a stolen copy still opens earlier keys, has the access keys, and can pose as its module"
         yield "           after a known theft, follow all of docs/how-to/incidents.md"
     for reason in dict.fromkeys(healing.left_out.values()):
         yield f"left out   {', '.join(name for name, own in healing.left_out.items() if own == reason)}: {reason}"

@@ -432,7 +432,7 @@ def _combine_responses(
     except errors.FormatError:
         raise errors.ForbiddenError(
             f"the receipt was not written, because its {len(body)} bytes list more domain keys than a verifier reads",
-            "a bounded history has short receipts, also for earlier erasures; have a quorum approve: "
+            "receipts stay short, also for earlier erasures, once a quorum approves: "
             f"{format_command('domain', 'request', 'change-parameters', '--bounded-history')}",
         ) from None
     return body, [SignatureOnShreddingReceipt(member, response.signature) for member, response in responses.items()]
