@@ -62,7 +62,8 @@ def _list_steps(service: Service) -> Iterator[tuple[str, str]]:
     _run(service, "key allow tenant/1 shred")
     key_id = json.loads(_run(service, "key shred tenant/1 --yes --json"))["id"]
     yield "shred finish", "shred finish --yes"
-    yield "shred verify --statement", f"shred verify {key_id}.receipt --statement statement.txt"
+    _run(service, f"shred receipt {key_id} --output receipt")
+    yield "shred verify --statement", "shred verify receipt --statement statement.txt"
 
 
 def _create_named_keys(service: Service, count: int) -> None:
