@@ -190,10 +190,12 @@ def test_an_upgraded_installation_keeps_its_edits_changes_a_setting_and_gets_kmi
     engine.type(CD_COMMAND, *pages.read_upgrade_commands("With Compose"))
     assert re.search(r"overrides.coordinator.notify_after +77", engine.type(CD_COMMAND, "keystead host show"))
 
-    applied = engine.type(CD_COMMAND, *(f"{command} 2>&1" for command in read_commands("Change a setting")))
-    engine.type(
-        CD_COMMAND, re.findall(r"next: (.*restart coordinator)", applied)[0], "docker compose up --detach --wait"
-    )
+    applied = engine.attempt(CD_COMMAND, *read_commands("Change a setting"))
+    assert applied.returncode == 6, applied.stderr
+    assert "settings-not-applied" in engine.attempt(CD_COMMAND, "keystead status --check --json").stdout
+    restarting = re.findall(r"next: (.*restart coordinator)", applied.stderr)[0]
+    engine.type(CD_COMMAND, restarting, "docker compose up --detach --wait")
+    assert "already has these settings" in engine.type(CD_COMMAND, "keystead host apply")
     assert "automatic rotation is on" in engine.type(CD_COMMAND, "keystead rotation status")
 
     adding = pages.find_inline_code("kmip.md", "In containers", "keystead host add-service")

@@ -26,9 +26,14 @@ _PORT_MAPPING_PATTERN: Final = re.compile(rb"(?P<published>[1-9][0-9]{0,4}):(?P<
 _MAX_PORT: Final = 65_535
 
 
+def is_selected() -> bool:
+    """Whether this command acts on an installation under Compose."""
+    return get_layout().name is LayoutName.COMPOSE
+
+
 def has_shipped_file() -> bool:
     """Whether this command runs in the container ``init`` of ``compose.yaml``, and not in another runtime's."""
-    return MOUNTS_VARIABLE in os.environ and get_layout().name is LayoutName.COMPOSE
+    return MOUNTS_VARIABLE in os.environ and is_selected()
 
 
 def format_assignment(name: str, value: str) -> str:
@@ -97,12 +102,19 @@ def record_start(service: str) -> None:
 
 def is_unused(service: str) -> bool:
     """Whether Compose has never started a service. It configures all optional ones, so their files do not tell."""
-    if get_layout().name is not LayoutName.COMPOSE:
+    if not is_selected():
         return False
     try:
         return not any(locate_start_marker(service).parent.iterdir())
     except OSError:
         return False
+
+
+def has_started_before(service: str, file: Path) -> bool:
+    """Whether a service's last start came before the last change of a file."""
+    with suppress(FileNotFoundError):
+        return locate_start_marker(service).stat().st_mtime_ns <= file.stat().st_mtime_ns
+    return False
 
 
 def read_published_ports(service: str) -> dict[int, int]:

@@ -8,7 +8,7 @@ and to undo a change of settings that was interrupted.
 import fcntl
 import stat
 import tomllib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -167,23 +167,31 @@ def try_files(generated: Path, services: Iterable[str]) -> Iterator[None]:
     _open_copies(generated)
     private = HostDisk(generated / APPLIED_DIRECTORY)  # or any user could hold the lock
     private.write(_UNFINISHED_FILE, " ".join(services).encode())
-    with (generated / APPLIED_DIRECTORY / _UNFINISHED_FILE).open() as file:
+    with locate_unfinished_change(generated).open() as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
 
-def end_change(generated: Path) -> None:
-    """Record that no service runs with other settings than the applied ones."""
-    HostDisk(generated / APPLIED_DIRECTORY).unlink(_UNFINISHED_FILE)
+def end_change(generated: Path, not_restarted: Sequence[str] = ()) -> None:
+    """Record that no service runs with other settings than the applied ones, except those ``not_restarted``."""
+    if not_restarted:
+        HostDisk(generated / APPLIED_DIRECTORY).write(_UNFINISHED_FILE, " ".join(not_restarted).encode())
+    else:
+        HostDisk(generated / APPLIED_DIRECTORY).unlink(_UNFINISHED_FILE)
 
 
 def has_unfinished_change(generated: Path) -> bool:
-    """Whether a change of settings is going on, or was interrupted."""
-    return presence.exists(generated / APPLIED_DIRECTORY / _UNFINISHED_FILE)
+    """Whether a change of settings is going on, was interrupted, or has left its restarts to the operator."""
+    return presence.exists(locate_unfinished_change(generated))
+
+
+def locate_unfinished_change(generated: Path) -> Path:
+    """Return the file that names the services of an unfinished change."""
+    return generated / APPLIED_DIRECTORY / _UNFINISHED_FILE
 
 
 def list_unfinished_services(generated: Path) -> list[str]:
-    """Return the services that an interrupted change may have left running with its settings."""
+    """Return the services that an unfinished change may have left running with other settings."""
     return (HostDisk(generated / APPLIED_DIRECTORY).read(_UNFINISHED_FILE) or b"").decode().split()
 
 
@@ -192,7 +200,7 @@ def prepare_start(generated: Path) -> None:
     restore_edited_files(generated)
     if not has_unfinished_change(generated):
         return
-    with (generated / APPLIED_DIRECTORY / _UNFINISHED_FILE).open() as file:
+    with locate_unfinished_change(generated).open() as file:
         try:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:

@@ -18,13 +18,18 @@ from keystead.admin.provision import existing_host, up
 from keystead.admin.provision.changes import drop_ins, service_restarts, settings_certificates, settings_checks
 from keystead.admin.provision.changes.service_secrets import install_secrets
 from keystead.admin.provision.changes.settings_plan import SettingsPlan, list_cut_offs, plan_change
-from keystead.admin.provision.changes.settings_report import describe_changes, describe_edits, list_waiting_keys
+from keystead.admin.provision.changes.settings_report import (
+    describe_changes,
+    describe_edits,
+    list_outdated_services,
+    list_waiting_keys,
+)
 from keystead.admin.provision.setup import archive_directories, install_files
 from keystead.admin.provision.setup.install_files import prepend_root_directory
 from keystead.backup.full.create import require_installation
 from keystead.backup.state.continuous_files import request_full_backup
 from keystead.errors import OperatorError
-from keystead.host import certificate_store, endpoint, listener
+from keystead.host import certificate_store, compose, endpoint, listener
 from keystead.host import service_names as names
 from keystead.host.config import applied, overrides, production, settings_file, toml_io
 from keystead.host.config.host_settings import HostSettings
@@ -62,6 +67,8 @@ def apply_file(root: Path, options: ApplyOptions, dialog: Dialog) -> Result:
     result = _apply(root, plan, options, dialog)
     if options.dry_run:
         return result
+    if list_outdated_services(_locate_file(root).parent):
+        result = replace(result, status=ExitStatus.WAITING)
     result = _back_up(root, result, dialog)
     if waiting := list_waiting_keys(root, plan.desired):
         return replace(result, remarks=[*result.remarks, *waiting], status=ExitStatus.WAITING)
@@ -127,7 +134,7 @@ def _plan(
         endpoint.warn_of_uncertain_name(desired.host, certified, name)
         desired = replace(desired, known_as=listener.choose_public_host_name(desired.host, certified, name))
     plan = plan_change(current, desired, existing_host.read_configurations(root), repeated)
-    unfinished = plan.before.keys() & plan.after.keys() & {*applied.list_unfinished_services(_locate_file(root).parent)}
+    unfinished = plan.before.keys() & plan.after.keys() & {*list_outdated_services(_locate_file(root).parent)}
     return replace(plan, outdated=plan.outdated | unfinished)
 
 
@@ -156,7 +163,7 @@ def _apply(root: Path, plan: SettingsPlan, options: ApplyOptions, dialog: Dialog
     with applied.try_files(directory, (*plan.restarted, *plan.added)):
         waiting = _switch_services(root, plan, certificates, dialog)
         _record(root, plan, text)
-        applied.end_change(directory)
+        applied.end_change(directory, plan.restarted if compose.is_selected() else ())
 
     if has_new_files := has_new_secret or certificate_store.read_certificates(root) != certificates:
         request_full_backup(state)  # the applied settings do not show these

@@ -10,12 +10,14 @@ from keystead.admin.domain.documents import DomainDocumentLocation, read_domain
 from keystead.admin.provision import existing_host
 from keystead.admin.provision.changes.settings_plan import SERVERS, SettingsPlan
 from keystead.errors import NotFoundError, OperatorError
+from keystead.host import compose
 from keystead.host import service_names as names
 from keystead.host.advice import format_command
 from keystead.host.config import applied, settings_file
 from keystead.host.config.host_settings import HostSettings
 from keystead.host.config.service_table import SERVICES
 from keystead.host.config.settings_file import SETTINGS_FILE, flatten_settings, format_value, list_changes
+from keystead.host.layout import format_compose_command
 from keystead.output.result import Remark, Result, Table
 from keystead.primitives import presence
 
@@ -65,7 +67,11 @@ def describe_changes(plan: SettingsPlan, *, is_dry_run: bool, has_changed: bool)
     lines += [f"  the {name} service is set to listen on {plan.after[name].host}" for name in moved]
     for verb, services in (("restart", report.restart), ("start", report.start), ("stop", report.stop)):
         lines += [f"  services to {verb}: {', '.join(services)}"] if services and is_dry_run else []
-    differs = bool(changes or report.restart or report.start or report.stop or has_changed)
+    is_new = bool(changes or report.start or report.stop or has_changed)
+    if report.restart and compose.is_selected() and not is_dry_run:  # no container can restart the others
+        verdict = "recorded the settings, which take effect when you restart the services"
+        return Result(report=report, changed=is_new, lines=[verdict, *lines])
+    differs = is_new or bool(report.restart)
     verdict = "the host would change as follows" if is_dry_run else "applied the settings"
     verdict = verdict if differs else "nothing was changed, because the host already has these settings"
     return Result(report=report, changed=differs and not is_dry_run, lines=[verdict, *lines])
@@ -100,12 +106,24 @@ def find_settings_problems(data: Path) -> Iterator[Finding]:
         problem = changed and f"{place.file} is not applied: {changed}"
     except OperatorError as error:
         problem, step = error.problem, f"{error.next_step}; then: {step}"
-    if not problem and applied.has_unfinished_change(place.generated):
+    if not problem and compose.is_selected():
+        outdated = list_outdated_services(place.generated)
+        problem = f"the former settings are still in effect for {', '.join(outdated)}" if outdated else ""
+        step = format_compose_command("restart", *outdated)
+    elif not problem and applied.has_unfinished_change(place.generated):
         problem = "a change of the settings has not ended, so services may run with other settings"
     if problem:
         yield Finding("settings-not-applied", Severity.MISSING, problem, step)
     for edit in applied.list_edits(place.generated):
         yield Finding("generated-file-edited", Severity.MISSING, _describe_edit(edit), _advise_edit(edit, " "))
+
+
+def list_outdated_services(generated: Path) -> list[str]:
+    """Return the services that may run with other settings. Under Compose, the operator's restart ends that."""
+    services = applied.list_unfinished_services(generated)
+    if not compose.is_selected():
+        return services
+    return [name for name in services if compose.has_started_before(name, applied.locate_unfinished_change(generated))]
 
 
 def _list_unapplied(data: Path, file: Path) -> list[settings_file.Change]:
