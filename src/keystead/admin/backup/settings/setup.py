@@ -192,7 +192,7 @@ def _collect_evidence(data: Path, keys: KeyChange, target: ReplayOptions, dialog
 
 def _describe_unchanged(directories: Sequence[Path], change: _Change, verdict: str) -> Result | None:
     """Return the result of a command whose goal holds in every region; None if there is something to do."""
-    found = [_read_current_backup(region) if _has_settings(region, change) else None for region in directories]
+    found = [find_current_backup(region) if _has_settings(region, change) else None for region in directories]
     reports = [report for report in found if report is not None]
     if len(reports) < len(directories):
         return None
@@ -216,17 +216,12 @@ def _has_settings(data: Path, change: _Change) -> bool:
     return is_recorded and change.keys.apply(record, change.evidence) == record
 
 
-def _read_current_backup(data: Path) -> StoredBackupReport | None:
-    """Like ``find_current_backup``, after the coordinator has read the backup back, as it does for ``status``."""
-    with chdir(data):  # the absolute path may be too long for a socket
-        shipping = asyncio.run(read_continuous_backup_status())
-    return find_current_backup(data) if asyncio.run(read_back.refresh_comparison(data, shipping)) else None
-
-
 def find_current_backup(data: Path) -> StoredBackupReport | None:
     """Return the last backup if the target restores the present state with it, and nothing is wrong with backups."""
     with chdir(data):  # the absolute path may be too long for a socket
         shipping = asyncio.run(read_continuous_backup_status())
+    if not asyncio.run(read_back.refresh_comparison(data, shipping)):  # a listing shows no damage
+        return None
     report, problems, _ = automatic_status.check_automatic_backups(data, shipping)
     catalog = continuous_files.read_catalog(data)
     if shipping is None or report is None or catalog is None:
