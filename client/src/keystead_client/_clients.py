@@ -31,10 +31,10 @@ def create_clients(session: boto3.Session) -> tuple[Client, Client]:
     endpoint = kms.meta.endpoint_url
     _require_safe_endpoint(endpoint)
     _require_credentials_of_profile(session)
-    proxies: dict[str, str] | None = None
     if urlsplit(endpoint).scheme != "https":
-        proxies = {}  # boto3 would hand even a request for this computer to HTTP_PROXY, unencrypted
-        kms = session.client("kms", config=Config(proxies=proxies))
+        # boto3 would hand even a request for this computer to HTTP_PROXY, unencrypted.
+        kms = session.client("kms", config=Config(proxies={}))
+    proxies = kms.meta.config.proxies
     # The service validates every request. botocore would miss the items that ``speed_up_batches`` sets aside.
     config = Config(signature_version=kms.meta.config.signature_version, parameter_validation=False, proxies=proxies)
     with _add_own_model(session):

@@ -16,6 +16,7 @@ import aws_encryption_sdk
 import boto3
 import botocore.session
 import pytest
+from botocore.config import Config
 from botocore.exceptions import ClientError, EndpointConnectionError
 
 import keystead
@@ -326,6 +327,15 @@ def test_only_encrypted_requests_take_a_proxy(endpoint, uses_proxy, monkeypatch)
     for client in create_clients(boto3.Session("id", "secret", region_name="us-east-1")):
         proxy = client._endpoint.http_session._proxy_config.proxy_url_for(endpoint)  # noqa: SLF001 - no public way
         assert (proxy is not None) == uses_proxy
+
+
+def test_both_clients_take_the_proxy_of_their_session(monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL_KMS", "https://keys.example")
+    proxies = {"https": "http://proxy.example:3128"}
+    core = botocore.session.Session()
+    core.set_default_client_config(Config(proxies=proxies))
+    clients = create_clients(boto3.Session("id", "secret", region_name="us-east-1", botocore_session=core))
+    assert [client.meta.config.proxies for client in clients] == [proxies, proxies]
 
 
 def test_the_variables_of_a_trial_do_not_replace_the_chosen_profile(tmp_path, monkeypatch):
