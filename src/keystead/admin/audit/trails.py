@@ -456,7 +456,10 @@ class AuditSearch:
         if archive:
             lost = [period for period in find_lost_periods(self._trails, restore) if period.overlaps(since, until)]
             return [
-                Unread(period.describe(), "only the former disks can have them; add them with --trail")
+                Unread(
+                    period.describe(),
+                    "only the former host's disks can have them; if you have those, add --trail DIRECTORY",
+                )
                 for period in lost
             ]
         if restore.time > since:

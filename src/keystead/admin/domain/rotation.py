@@ -234,8 +234,7 @@ def describe_rotation(report: RotationReport) -> Iterator[str | Highlight]:
             )
     if report.stage == RotationStage.RESEALED.name.lower() and not report.paused and not report.trouble:
         yield (
-            "the old domain keys go out of use next, by default after a minute, "
-            "unless the rules require a quorum for that"
+            "the old domain keys go out of use next, by default after a minute, unless you have set a quorum for that"
         )
     yield from _describe_drop(report)
 
@@ -259,7 +258,7 @@ def _describe_healing(healing: Healing | None) -> Iterator[str]:
     else:
         verdict, names = "yes" if healing.healed else "partly", ", ".join(healing.renewed)
         yield f"renewed    {verdict}: copies of {names} from before their renewals began do not open the new domain key"
-        yield "remains    a stolen copy still opens earlier keys, has the access keys, and can pose as its module"
+        yield "but        a stolen copy still opens earlier keys, has the access keys, and can pose as its module"
         yield "           after a known theft, follow all of docs/how-to/incidents.md"
     for reason in dict.fromkeys(healing.left_out.values()):
         yield f"left out   {', '.join(name for name, own in healing.left_out.items() if own == reason)}: {reason}"

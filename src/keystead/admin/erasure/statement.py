@@ -93,8 +93,8 @@ def _require_no_known_copy(data: Path, body: ShreddingReceiptBody, state: Domain
         raise errors.ForbiddenError(
             "no statement was written, because the last copy of the key may not be gone: "
             f"{'; '.join(copies[:_MAX_NAMED_COPIES])}",
-            "let those backups expire or delete them, and mount each directory, or create it empty if you have "
-            "deleted it; or omit --last-copy-gone",
+            "wait until those backups have expired, or delete their files. If a directory cannot be listed, mount "
+            "it, or create it empty if you have deleted it. Or omit --last-copy-gone",
         )
 
 

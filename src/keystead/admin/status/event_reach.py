@@ -20,7 +20,7 @@ def find_start_of_events(readers: Iterable[MonitoringReport]) -> int | None:
 def describe_event_reach(since: int, now: int) -> str:
     """Return the text for ``keystead status``."""
     if not since:
-        return "lookups reach the start of the audit trails"
+        return "users can look up all requests in the audit trails"
     for unit, unit_ms in _MS_PER_UNIT.items():
         if now - since >= unit_ms:
             return f"lookups reach back {(now - since) / unit_ms:.1f} {unit}, to {format_time(since)}"

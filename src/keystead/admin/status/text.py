@@ -88,8 +88,10 @@ def _describe_service(report: StatusReport, data: Path) -> Iterator[str]:
         yield f"           and {region}: {command}"
     if report.identity:
         yield f"identity   {report.identity}"
-    guide = "; for production: keystead help production" if report.isolation == SHARED_USER_ISOLATION else ""
-    yield f"services   run with {report.isolation}{guide}"
+    if report.isolation == SHARED_USER_ISOLATION:
+        yield f"services   run with {report.isolation}; for production: keystead help production"
+    else:
+        yield "services   run as separate Unix users"
     if report.hosts:
         disconnected = ", ".join(host.name for host in report.hosts if not host.connected)
         state = f"not connected: {disconnected}" if disconnected else "all connected"

@@ -297,7 +297,7 @@ def _describe_revoked(revocation: Revocation, deleted: Sequence[str], names: Map
     unmatched = [option for option in (*revocation.keys, *revocation.jobs) if option not in matched]
     if not unread and (unmatched or not lines):
         selection = format_jobs(unmatched or ["any key"], revocation.context)
-        yield f"keystead access had granted {arn} nothing for {selection} at {installation}"
+        yield f"the jobs of {arn} at {installation} include nothing for {selection}"
 
 
 def _warn_of_other_access(revocation: Revocation, roles: Sequence[str], around: Surroundings) -> Iterator[Remark]:

@@ -220,4 +220,4 @@ def test_the_wait_before_retirement_is_explained(capsys, paused):
     )
     printed = " ".join(capsys.readouterr().out.split())
     assert ("old domain keys go out of use next" in printed) != paused
-    assert ("unless the rules require a quorum" in printed) != paused
+    assert ("unless you have set a quorum" in printed) != paused
