@@ -41,7 +41,7 @@ _POSTGRESQL_SETTINGS = (
     f"listen_addresses = '*'\nssl = on\nssl_cert_file = '{DATABASE_CA_PATH}'\nssl_key_file = '{_DATABASE_KEY_PATH}'\n"
 )
 _SHOW_LOG_COMMAND = "journalctl --no-hostname --output=short-precise | grep -vE ' (systemd|dbus|runuser)' | tail -n 40"
-_INIT_OR_JOIN = re.compile(r"\bkeystead (init|join) .*")
+_INIT_OR_JOIN = re.compile(r"\bkeystead (init|join) .*?(?= \|\| |$)", re.MULTILINE)
 _PROGRAM_FILE = re.compile(r"^(build|docs|src)/|/site-packages/")
 
 
