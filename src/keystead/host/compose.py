@@ -10,10 +10,10 @@ from typing import Final
 
 from keystead.errors import ForbiddenError, OperatorError, UsageError
 from keystead.host.advice import get_layout
-from keystead.host.config.production import STATE_DIRECTORY, locate_start_marker
+from keystead.host.config.production import STATE_DIRECTORY, format_monitoring_address, locate_start_marker
 from keystead.host.data_directory import INSTALLATION_FILE
 from keystead.host.layout import LayoutName, find_compose_directory, format_compose_command
-from keystead.host.run_record import locate_run_record, read_run_record
+from keystead.host.run_record import RunRecord, locate_run_record, read_run_record
 from keystead.host.safe_paths import read_regular_file
 from keystead.primitives import presence
 
@@ -111,9 +111,11 @@ def is_unused(service: str) -> bool:
 
 
 def has_started_before(service: str, file: Path) -> bool:
-    """Whether a service's last start came before the last change of a file."""
+    """Whether a service has run since before the last change of a file. Each start and stop writes its run record."""
     with suppress(FileNotFoundError):
-        return locate_start_marker(service).stat().st_mtime_ns <= file.stat().st_mtime_ns
+        record = locate_run_record(format_monitoring_address(service))
+        is_running = (read_run_record(record) or RunRecord()).should_run
+        return is_running and record.stat().st_mtime_ns <= file.stat().st_mtime_ns
     return False
 
 

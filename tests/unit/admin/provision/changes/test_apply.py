@@ -15,7 +15,7 @@ from keystead.admin.provision.changes import apply, service_restarts
 from keystead.admin.provision.changes.settings_report import find_settings_problems
 from keystead.backup.settings.shared import compute_digest
 from keystead.cli.app import run_cli
-from keystead.host import compose
+from keystead.host import compose, run_record
 from keystead.host.config.applied import prepare_start
 from keystead.host.config.shared_fields import list_differences, summarize_settings
 from keystead.host.exit_status import ExitStatus
@@ -319,12 +319,12 @@ def test_an_override_for_an_unknown_process_is_refused_unless_it_has_outlived_it
 
 
 def test_under_compose_a_change_is_not_applied_until_its_containers_have_restarted(root, monkeypatch, capsys) -> None:
-    marker = root.parent / "started"
-    marker.touch()
-    os.utime(marker, (0, 0))
+    record = root.parent / "monitoring.runs"
+    run_record.record_start(record)
+    os.utime(record, (0, 0))
     monkeypatch.setattr(existing_host, "is_in_containers", lambda _: True)
     monkeypatch.setattr(compose, "is_selected", lambda: True)
-    monkeypatch.setattr(compose, "locate_start_marker", lambda _: marker)
+    monkeypatch.setattr(compose, "locate_run_record", lambda _: record)
     edit_settings(root, "rotation_age = 86400")
     for is_first in (True, False):
         assert apply_settings(root, "", "--json") == ExitStatus.WAITING
@@ -333,7 +333,7 @@ def test_under_compose_a_change_is_not_applied_until_its_containers_have_restart
         assert "docker compose restart coordinator" in printed.err
         assert list_problems(root)["settings-not-applied"].endswith("docker compose restart coordinator")
 
-    os.utime(marker, (2**32, 2**32))
+    os.utime(record, (2**32, 2**32))
     assert not list_problems(root)
     assert apply_settings(root) == 0
     assert "already has these settings" in capsys.readouterr().out
