@@ -77,7 +77,7 @@ def test_another_computer_is_served_also_after_a_restore_without_containers(engi
     serving = [line.replace("keys.example", HOST_ADDRESS) for line in read_commands("Serve other computers")]
     granting, importing, *using = read_commands("Give an application a key")
     printed = engine.type(CD_COMMAND, "exec 2>&1", granting, importing, *serving, *using)
-    assert "next: docker compose restart cryptography\n" in printed
+    assert f"clients must now use https://{HOST_ADDRESS}:7600" in printed
     assert "a path in this container" not in printed
     granting = "access grant other --key orders --output /operator/other.profile 2>&1"
     assert "a path in this container" in engine.type(CD_COMMAND, f"keystead {granting}")
