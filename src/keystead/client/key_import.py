@@ -69,7 +69,7 @@ def import_key(
 def _accept_imported_key(
     client: KmsClient, metadata: Mapping[str, Any], key: key_changes.CreateKeyOptions, material: bytes
 ) -> Result:
-    """Return the result for an enabled key that has this material for good; raises ForbiddenError for any other."""
+    """Return the result for an enabled key that has this material without expiry; else raises ForbiddenError."""
     from keystead.client.existing_keys import accept_existing_key  # noqa: PLC0415 - slow to import
 
     result = accept_existing_key(client, metadata, key, has_same_material=True)

@@ -113,7 +113,7 @@ class HostStore:
         return Profile(name=name, region=region, endpoint=endpoint.url, services=services, certificates=certificates)
 
     def list_deleted_access_keys(self, user: Identity) -> list[str]:
-        """Return those that the identity store's history remembers, unless one was the successor of a present key."""
+        """Return the deleted access keys in the store's history, except the successors of present keys."""
         keys = list_access_keys(read_identity_store(self._data))
         deleted = [key for key in keys if key.is_deleted and key.id and key.owner == user.unique_id]
         has_lost_successor = any(gone.created > present.created for gone in deleted for present in user.keys)
